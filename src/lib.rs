@@ -2,7 +2,8 @@
 //!
 //! Each module imports only from the modules that are listed before it in this file (`tests/tidy.rs` checks this).
 //!
-//! - The modules of `kagero_core` are pure: their results depend only on the state, the input and the given time.
+//! - The modules of `kagero_core` are pure: their results depend only on their state, their input and the time that the
+//!   caller passes in.
 //! - `env` defines the interfaces to the outside world as traits: network, clock, container runtimes.
 //! - `actors` connects the pure modules to these interfaces.
 //! - `http` serves the Kubernetes API.

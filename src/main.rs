@@ -8,8 +8,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Handle `pause` before any other setup. A pause process runs as long as its pod, and every memory page that the
-    // process has touched stays in use.
+    // `kagero pause` is the idle process that keeps a pod's namespaces alive. Handle it before any other setup, because
+    // it runs as long as its pod, and every memory page that it has touched stays in use.
     if std::env::args_os()
         .nth(1)
         .is_some_and(|command| command == "pause")
@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     }
     if std::env::args_os()
         .nth(1)
-        .is_some_and(|command| command == kagero::env::native::HELPER)
+        .is_some_and(|command| command == kagero::env::native::HELPER_SUBCOMMAND)
     {
         return kagero_containers::run_helper(std::env::args_os().skip(2));
     }

@@ -20,11 +20,11 @@ use crate::actors::archive::snapshots::SaveNow;
 use crate::actors::ingress::{self, IngressOptions};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::membership::joiner::apis::FindReplicas;
-use crate::actors::membership::joiner::restore::Restoring;
-use crate::actors::membership::joiner::{Introduction, Joiner};
-use crate::actors::membership::leadership_transfer::{Leave, Leaving};
+use crate::actors::membership::joiner::restore::RestoreState;
+use crate::actors::membership::joiner::{Joiner, JoinerConfig};
+use crate::actors::membership::leadership_transfer::{Leaving, SetLeaving};
 use crate::actors::membership::voters::Membership;
-use crate::actors::membership::workers::{CallQueue, RevocationCache, WorkerDesk};
+use crate::actors::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use crate::actors::metrics::{IngressMetrics, RaftMetrics};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::Watch;
@@ -32,11 +32,11 @@ use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::RaftPeer;
 use crate::actors::recovery::{Dependencies, RecoveryCoordinator};
-use crate::actors::registry::desk::ImageDesk;
+use crate::actors::registry::desk::ImageService;
 use crate::actors::server::{self, PeerRouter};
 use crate::actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
 use crate::actors::worker::session::assigning::IsDrained;
-use crate::actors::worker::session::{Announced, LeaderSession};
+use crate::actors::worker::session::{LeaderSession, TerminationNotice};
 use crate::agent::NodeInfo;
 use crate::control::machines::MachineOptions;
 use crate::env::Env;
@@ -53,7 +53,7 @@ mod keepers;
 mod registry;
 
 use consensus::{Consensus, OutboundActors};
-use contact::{address, cannot_listen, contact, listen_for_pods, node_info};
+use contact::{bound_address, build_contact, cannot_listen, listen_for_pods, node_info};
 pub use registry::RegistryOptions;
 
 /// An operator's options for a node (`kagero run`).
@@ -61,13 +61,14 @@ pub use registry::RegistryOptions;
 pub struct Options {
     /// The node's name, a DNS-1123 label; unique in the cluster.
     pub name: String,
-    /// Peer address to listen at, `host:port`; port 0 picks a free one.
+    /// The address at which to listen for other nodes, `host:port`. Port 0 picks a free port.
     pub listen: String,
-    /// Address that peers dial, `host:port`, if it is not `listen`.
+    /// The address to which other nodes connect, `host:port`, if it differs from `listen`.
     pub advertise: Option<String>,
     /// Address of the Kubernetes API, `host:port`; port 0 picks a free one.
     pub api: String,
-    /// Peer addresses (`host:port`) of the seeds, the nodes that are asked for the cluster. A seed also lists itself.
+    /// Peer addresses (`host:port`) of the seeds: the nodes that a starting node contacts to find its cluster. If this
+    /// node is a seed, the list includes its own address.
     pub seeds: Vec<String>,
     /// Number of voters wanted: 1, 3 or 5.
     pub voters: usize,
@@ -75,7 +76,7 @@ pub struct Options {
     pub may_vote: bool,
     /// Start a new cluster with only this node, if no seed belongs to a cluster yet.
     pub init: bool,
-    /// Labels of its Node object, in addition to the standard ones.
+    /// Labels of this node's Node object, in addition to the standard ones.
     pub labels: BTreeMap<String, String>,
     /// Identifies the machine across restarts of the process (`/etc/machine-id` or the name).
     pub machine_id: String,
@@ -92,7 +93,7 @@ pub struct Options {
     pub pod_cidr: String,
     /// Additional addresses of the node, in the IP family that its peer address does not use.
     pub node_ips: Vec<std::net::IpAddr>,
-    /// Which of the cloud's machines should run; the same on all nodes.
+    /// The settings for starting and stopping machines in the cloud; the same on all nodes.
     pub machines: MachineOptions,
     /// Recover without an operator when a majority of the voters is lost, once all missing members are proven dead.
     pub auto_recover: bool,
@@ -125,26 +126,27 @@ pub struct Options {
 
 /// A running node. Its actors and listeners live as long as the actix system that they were started in.
 pub struct Node {
-    /// Bound peer address.
+    /// The address at which the node listens for other nodes.
     pub peer_address: SocketAddr,
-    /// Bound API address.
+    /// The address at which the node's API listens.
     pub api_address: SocketAddr,
     /// The id of this run of the process (an "incarnation"). A restarted node gets a new id.
     pub id: PeerId,
     /// The node's current view of its cluster. Readiness and the simulation's checkers read it.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
-    /// Its Raft metrics, as in `/metrics`.
+    /// The node's Raft metrics, as in `/metrics`.
     pub raft_metrics: RaftMetrics,
     /// Serves the API's watches.
     pub watch: Recipient<Watch>,
-    /// Set to the reason when this process must exit.
-    pub ended: watch::Receiver<Option<String>>,
+    /// Becomes `Some` when this process must exit.
+    pub exit_reason: watch::Receiver<Option<String>>,
     /// Looks up the addresses of members.
     pub replicas: Recipient<FindReplicas>,
-    leave: Recipient<Leave>,
+    set_leaving: Recipient<SetLeaving>,
     session: Addr<LeaderSession>,
     save_now: Option<Recipient<SaveNow>>,
-    /// Returns whether a volume that moves with its pods to other nodes must still be saved.
+    /// Returns whether this node still has to save a movable volume. Such a volume follows its pods to other nodes
+    /// through the archive.
     has_unsaved_volumes: Box<dyn Fn() -> bool>,
 }
 
@@ -162,21 +164,21 @@ pub enum FinalSave {
 }
 
 impl Node {
-    /// Announces that this machine is shutting down. Then waits until its pods are gone, and until the volumes that move
-    /// with these pods are saved. Waits for at most `time_limit`.
+    /// Announces that this machine is shutting down. Then waits until its pods are gone, and until their movable
+    /// volumes are saved to the archive. Waits for at most `time_limit`.
     pub async fn drain(&self, time_limit: Duration) {
         const POLL_INTERVAL: Duration = Duration::from_millis(200);
         let deadline = Instant::now() + time_limit;
-        self.session.do_send(Announced(Some(deadline)));
-        self.leave.do_send(Leave(Leaving::Announced));
-        let drained = async {
+        self.session.do_send(TerminationNotice(Some(deadline)));
+        self.set_leaving.do_send(SetLeaving(Leaving::Announced));
+        let wait_until_drained = async {
             while matches!(self.session.send(IsDrained).await, Ok(false))
                 || (self.has_unsaved_volumes)()
             {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(time_limit, drained).await.is_err() {
+        if timeout(time_limit, wait_until_drained).await.is_err() {
             tracing::warn!(
                 "pods or unsaved volumes are left on this machine, which is shutting down"
             );
@@ -199,11 +201,11 @@ impl Node {
         if is_only_voter || !is_leader(&self.cluster_view.borrow()) {
             return !is_leader(&self.cluster_view.borrow());
         }
-        self.leave.do_send(Leave(Leaving::Now));
-        let stepped_down = self
+        self.set_leaving.do_send(SetLeaving(Leaving::Now));
+        let wait_for_step_down = self
             .cluster_view
             .wait_for(|cluster_view| !is_leader(cluster_view));
-        timeout(time_limit, stepped_down).await.is_ok()
+        timeout(time_limit, wait_for_step_down).await.is_ok()
     }
 
     /// Saves the state to the archive within `time_limit`. A leader calls this before it exits if it could not transfer
@@ -213,8 +215,9 @@ impl Node {
             return FinalSave::NoArchive;
         };
         match timeout(time_limit, save_now.send(SaveNow)).await {
+            // The three results are those of the timeout, the mailbox and the save.
             Ok(Ok(Ok(true))) => FinalSave::Saved,
-            // No answer means that the node is stopping.
+            // `false` means that this node does not lead. A mailbox error means that the node is stopping.
             Ok(Ok(Ok(false)) | Err(_)) => FinalSave::NotLeader,
             Ok(Ok(Err(error))) => FinalSave::Failed(error.to_string()),
             Err(_) => FinalSave::Failed(format!("it took more than {} s", time_limit.as_secs())),
@@ -250,8 +253,8 @@ pub enum StartError {
     Metric(#[from] prometheus::Error),
 }
 
-/// Starts a node inside the current actix system (or simulated host). Returns as soon as the node listens. The node then
-/// looks for its cluster in the background.
+/// Starts a node inside the current actix system (or simulated host). Returns as soon as the node's ports are open. The
+/// node then looks for its cluster in the background.
 pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let peer_listener = env.network.listen(&options.listen).await;
     let peer_listener = peer_listener.map_err(cannot_listen("--listen", &options.listen))?;
@@ -259,17 +262,17 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let api = api.map_err(cannot_listen("--api", &options.api))?;
     let id = PeerId(env.entropy.clone().next_u64());
     let (peer_address, api_address) = (
-        address(peer_listener.as_ref(), "--listen")?,
-        address(api.as_ref(), "--api")?,
+        bound_address(peer_listener.as_ref(), "--listen")?,
+        bound_address(api.as_ref(), "--api")?,
     );
-    let mut contact = contact(&options, peer_address, api_address);
+    let mut contact = build_contact(&options, peer_address, api_address);
     let (api, at_gateway) = listen_for_pods(&env, api, &contact)?;
     (contact.api_at_gateway, contact.pod_network) = (at_gateway, env.data_plane.info());
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
     let registry = Registry::new();
     env.machine.register(&registry)?;
-    env.machine.measure_thread(&registry)?;
+    env.machine.measure_event_loop_lag(&registry)?;
     let actors = NodeActors::start(&env, &options, id, &contact, &registry)?;
     let images = registry::start(&env, &options, &actors).await?;
     let peer_router = actors.peer_router(&env, id, contact, images);
@@ -284,11 +287,11 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
         api,
         env.network.clone(),
         actors.cluster_view.clone(),
-        actors.cluster.clone(),
+        actors.cluster_id.clone(),
         actors.joiner.clone(),
     );
     tokio::task::spawn_local(http::serve(
-        env.network.greet_clients(Box::new(proxy)),
+        env.network.with_client_handshake(Box::new(proxy)),
         http::State {
             login,
             audit,
@@ -302,9 +305,9 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
         cluster_view: actors.cluster_view,
         raft_metrics: actors.raft_metrics,
         watch: actors.store_service.recipient(),
-        ended: actors.ended,
+        exit_reason: actors.exit_reason,
         replicas: actors.joiner.recipient(),
-        leave: actors.membership.recipient(),
+        set_leaving: actors.membership.recipient(),
         session: actors.leader_session,
         save_now: actors.save_now,
         has_unsaved_volumes,
@@ -318,16 +321,16 @@ struct NodeActors {
     rpc_client: Addr<RpcClient>,
     membership: Addr<Membership>,
     joiner: Addr<Joiner>,
-    recoverer: Addr<RecoveryCoordinator>,
+    recovery_coordinator: Addr<RecoveryCoordinator>,
     leader_session: Addr<LeaderSession>,
     agent: Addr<NodeAgent>,
     outbound: OutboundActors,
     raft_metrics: RaftMetrics,
     cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The small part of the cluster's state that members send to this node while it holds no Raft replica itself.
-    followed: watch::Receiver<Option<View>>,
-    cluster: watch::Receiver<Option<ClusterId>>,
-    ended: watch::Receiver<Option<String>>,
+    partial_view: watch::Receiver<Option<View>>,
+    cluster_id: watch::Receiver<Option<ClusterId>>,
+    exit_reason: watch::Receiver<Option<String>>,
     save_now: Option<Recipient<SaveNow>>,
 }
 
@@ -338,7 +341,7 @@ fn start_agent(
     boot_id: String,
     id: PeerId,
     (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
-    (cluster_view, followed): (
+    (cluster_view, partial_view): (
         watch::Receiver<Option<ClusterView>>,
         watch::Receiver<Option<View>>,
     ),
@@ -358,7 +361,7 @@ fn start_agent(
         let node_agent = node_agent.with_tokens(TokenIssuer {
             signer: Signer::new(env.network.clone()),
             cluster_view,
-            followed,
+            partial_view,
             entropy: env.entropy.clone(),
             rpc_client,
             leader: ctx.address().recipient(),
@@ -377,17 +380,17 @@ fn start_agent(
 /// cluster from the archive.
 fn build_joiner(
     env: &Env,
-    introduction: Introduction,
+    joiner_config: JoinerConfig,
     rpc_client: Addr<RpcClient>,
     peer: &Addr<RaftPeer>,
     archive: Option<Archive>,
 ) -> Joiner {
     let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
-    let joiner = Joiner::new(introduction, rpc_client, raft_peer, env.entropy.clone())
-        .with_pods(env.runtime.gateway());
+    let joiner = Joiner::new(joiner_config, rpc_client, raft_peer, env.entropy.clone())
+        .with_pod_gateway(env.runtime.gateway());
     match archive {
         Some(archive) => {
-            joiner.with_archive(Restoring::new(archive, start_epoch, env.clock.clone()))
+            joiner.with_archive(RestoreState::new(archive, start_epoch, env.clock.clone()))
         }
         None => joiner,
     }
@@ -413,7 +416,7 @@ impl NodeActors {
             save_now,
             outbound,
         } = Consensus::start(env, options, (id, contact), rpc_client.clone(), registry)?;
-        let introduction = Introduction {
+        let joiner_config = JoinerConfig {
             id,
             contact: contact.clone(),
             seeds: options.seeds.clone(),
@@ -421,15 +424,15 @@ impl NodeActors {
             voters_wanted: options.voters,
         };
         let archive = archive_owner.as_ref().map(|owner| owner.archive.clone());
-        let joiner = build_joiner(env, introduction, rpc_client.clone(), &peer, archive);
-        let (cluster, ended) = (joiner.subscribe(), joiner.exit_reason());
+        let joiner = build_joiner(env, joiner_config, rpc_client.clone(), &peer, archive);
+        let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.start();
         let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
-        let followed = keepers::start_follower(env, &joiner, &cluster_view, &cluster);
+        let partial_view = keepers::start_follower(env, &joiner, &cluster_view, &cluster_id);
         let clients = (joiner.clone(), rpc_client.clone());
-        let views = (cluster_view.clone(), followed.clone());
+        let views = (cluster_view.clone(), partial_view.clone());
         let (leader_session, agent) = start_agent(env, info, boot_id, id, clients, views);
-        let recoverer = RecoveryCoordinator::new(Dependencies {
+        let recovery_coordinator = RecoveryCoordinator::new(Dependencies {
             id,
             contact: contact.clone(),
             seeds: options.seeds.clone(),
@@ -438,7 +441,7 @@ impl NodeActors {
             joiner: joiner.clone(),
             rpc_client: rpc_client.clone(),
             archive_owner,
-            known: cluster_view.clone(),
+            cluster_view: cluster_view.clone(),
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
             cloud: env.cloud.clone(),
@@ -453,36 +456,36 @@ impl NodeActors {
             rpc_client,
             membership,
             joiner,
-            recoverer,
+            recovery_coordinator,
             leader_session,
             agent,
             outbound,
             raft_metrics,
             cluster_view,
-            followed,
-            cluster,
-            ended,
+            partial_view,
+            cluster_id,
+            exit_reason,
             save_now,
         })
     }
 
     fn http_state(&self, env: &Env, registry: Registry, address: SocketAddr) -> http::State {
-        let (cluster_view, replica) = (self.cluster_view.clone(), self.cluster_view.clone());
+        let (for_readiness, for_newest) = (self.cluster_view.clone(), self.cluster_view.clone());
         http::State {
             submit: self.store_service.clone().recipient(),
             admission: self.outbound.admission.clone(),
-            read: self.store_service.clone().recipient(),
-            newest: Rc::new(move || Some(replica.borrow().as_ref()?.view.clone())),
+            get_view: self.store_service.clone().recipient(),
+            newest_view: Rc::new(move || Some(for_newest.borrow().as_ref()?.view.clone())),
             watch: self.store_service.clone().recipient(),
-            logs: self.outbound.logs.clone().recipient(),
-            streams: self.outbound.logs.clone().recipient(),
+            logs: self.outbound.pod_connector.clone().recipient(),
+            streams: self.outbound.pod_connector.clone().recipient(),
             cluster: self.store_service.clone().recipient(),
             usage: self.store_service.clone().recipient(),
-            recovery: self.recoverer.clone().recipient(),
+            recovery: self.recovery_coordinator.clone().recipient(),
             registry,
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
-            readiness: Rc::new(move || match cluster_view.borrow().as_ref() {
+            readiness: Rc::new(move || match for_readiness.borrow().as_ref() {
                 None => Err("not yet part of a cluster".to_owned()),
                 Some(cluster_view) if cluster_view.soft_state.leader.is_none() => {
                     Err("the cluster has no leader".to_owned())
@@ -510,8 +513,9 @@ impl NodeActors {
             return Ok(());
         };
         let dependencies = ingress::Dependencies {
-            node: (id, options.name),
-            known: self.cluster_view.clone(),
+            incarnation: id,
+            node_name: options.name,
+            cluster_view: self.cluster_view.clone(),
             submit: self.store_service.clone().recipient(),
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
@@ -526,22 +530,23 @@ impl NodeActors {
         Ok(())
     }
 
+    /// Builds the router that passes other nodes' requests to this node's actors.
     fn peer_router(
         &self,
         env: &Env,
         id: PeerId,
         contact: Contact,
-        images: ImageDesk,
+        images: ImageService,
     ) -> PeerRouter {
         PeerRouter {
             images,
-            desk: WorkerDesk {
+            workers: WorkerService {
                 network: env.network.clone(),
                 signer: Signer::new(env.network.clone()),
                 clock: env.clock.clone(),
                 entropy: env.entropy.clone(),
-                known: self.cluster_view.clone(),
-                revoked: RevocationCache::default(),
+                cluster_view: self.cluster_view.clone(),
+                revocation_cache: RevocationCache::default(),
                 queue: CallQueue::default(),
             },
             id,
@@ -550,7 +555,7 @@ impl NodeActors {
             store_service: self.store_service.clone(),
             membership: self.membership.clone(),
             joiner: self.joiner.clone(),
-            recoverer: self.recoverer.clone(),
+            recovery_coordinator: self.recovery_coordinator.clone(),
             rpc_client: self.rpc_client.clone(),
             leader_session: self.leader_session.clone(),
             agent: self.agent.clone(),

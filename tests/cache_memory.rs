@@ -129,7 +129,10 @@ fn readers_share_one_copy_while_every_object_changes() {
         readers.len(),
         mib(bytes_with_readers),
     );
-    assert!(bytes_with_readers < filled_bytes + filled_bytes / 4, "{filled_bytes} → {bytes_with_readers} bytes");
+    assert!(
+        bytes_with_readers < filled_bytes + filled_bytes / 4,
+        "{filled_bytes} → {bytes_with_readers} bytes"
+    );
 }
 
 /// A ConfigMap with nothing but the fields that every object has.

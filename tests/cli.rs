@@ -95,7 +95,10 @@ fn bad_usage_exits_with_2_and_names_flag_and_value() {
         let (code, out, err) = result_of(kagero(arguments, &[]));
         assert_eq!((code, out.as_str()), (2, ""), "{arguments:?}: {err}");
         for expected_text in expected_texts {
-            assert!(err.contains(expected_text), "{expected_text} is missing in: {err}");
+            assert!(
+                err.contains(expected_text),
+                "{expected_text} is missing in: {err}"
+            );
         }
     }
 }

@@ -22,7 +22,7 @@ mod webhooks;
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
-use support::client::{Answer, Lines, get, names, patch, post, send, start};
+use support::client::{Answer, WatchStream, get, names, patch, post, send, start};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -44,7 +44,8 @@ async fn assert_lifecycle(uri: &str, object: Value) {
         object["metadata"] = json!({"name": name, "labels": {"test": "yes"}});
         object
     };
-    let mut watch = Lines::open(&api, &format!("{uri}?watch=true"), "application/json").await;
+    let mut watch =
+        WatchStream::open_with_accept(&api, &format!("{uri}?watch=true"), "application/json").await;
     for name in ["a", "b"] {
         assert_created(&post(&api, uri, &object(name)).await);
         assert_eq!(watch.event().await, ("ADDED".to_owned(), name.to_owned()));
@@ -75,7 +76,13 @@ async fn assert_lifecycle(uri: &str, object: Value) {
     // Remove the finalizers by hand, because no controller runs here to remove them from claims and volumes.
     let remove_finalizers = json!({"metadata": {"finalizers": null}});
     for name in ["a", "b"] {
-        patch(&api, &format!("{uri}/{name}"), MERGE_PATCH, &remove_finalizers).await;
+        patch(
+            &api,
+            &format!("{uri}/{name}"),
+            MERGE_PATCH,
+            &remove_finalizers,
+        )
+        .await;
     }
     assert_eq!(
         send(&api, TestRequest::delete().uri(&object_uri))
@@ -252,7 +259,12 @@ async fn namespace_update_and_namespace_patch_and_namespace_finalizer() {
         "yes"
     );
     let label = json!({"metadata": {"labels": {"patched": "yes"}}});
-    assert_eq!(patch(&api, DEFAULT_NAMESPACE, MERGE_PATCH, &label).await.code, 200);
+    assert_eq!(
+        patch(&api, DEFAULT_NAMESPACE, MERGE_PATCH, &label)
+            .await
+            .code,
+        200
+    );
     let mut namespace = get(&api, DEFAULT_NAMESPACE).await.json();
     assert_eq!(namespace["metadata"]["labels"]["patched"], "yes");
 

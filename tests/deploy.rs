@@ -101,7 +101,11 @@ fn assert_systemd_accepts(name: &str) {
     )));
     let directory = tempfile::tempdir().unwrap();
     let copy = directory.path().join("kagero.service");
-    fs::write(&copy, unit.replace(installed_path, env!("CARGO_BIN_EXE_kagero"))).unwrap();
+    fs::write(
+        &copy,
+        unit.replace(installed_path, env!("CARGO_BIN_EXE_kagero")),
+    )
+    .unwrap();
     let output = Command::new("systemd-analyze")
         .arg("verify")
         .arg(&copy)

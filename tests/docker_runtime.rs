@@ -34,7 +34,7 @@ impl Drop for CleanUpGuard {
 }
 
 async fn runtime(scope: &str, dir: &Path) -> (DockerRuntime, CleanUpGuard) {
-    runtime_with_program(scope, dir, Program::static_file(BUSYBOX)).await
+    runtime_with_program(scope, dir, Program::statically_linked(BUSYBOX)).await
 }
 
 async fn runtime_with_program(
@@ -48,7 +48,7 @@ async fn runtime_with_program(
         data_dir: dir.join("data"),
         program,
         pause_args: vec!["sleep".to_owned(), "1000000".to_owned()],
-        own_network: false,
+        use_pod_network: false,
         over_ipv6: false,
     };
     let clean_up = CleanUpGuard(scope.to_owned());
@@ -70,7 +70,10 @@ async fn a_symlink_in_a_volume_does_not_expose_the_hosts_files() {
         group: None,
         content: VolumeContent::Empty { memory: false },
     };
-    runtime.write_volumes(&pod("u"), &[empty_dir]).await.unwrap();
+    runtime
+        .write_volumes(&pod("u"), &[empty_dir])
+        .await
+        .unwrap();
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
     let swap_script =
         "cd /d; b=/bin/busybox; while :; do $b mkdir x; $b rmdir x; $b ln -s /etc x; $b rm x; done";
@@ -178,7 +181,7 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
         std::fs::copy(BUSYBOX, &new_file).unwrap(); // copies the file mode too
         std::fs::write(&new_file, content).unwrap();
         std::fs::rename(&new_file, &program).unwrap();
-        let file = Program::static_file(&program);
+        let file = Program::statically_linked(&program);
         let (runtime, clean_up) = runtime_with_program("test-builds", dir.path(), file).await;
         let entrypoint = ["/busybox".to_owned(), "echo".to_owned()];
         let image = runtime.ensure_self_image(NAME, &entrypoint).await.unwrap();
@@ -221,7 +224,7 @@ async fn an_image_of_this_process_runs_with_its_libraries() {
     let program = Program::current().unwrap();
     let (image_builder, _clean_up) =
         runtime_with_program("test-dynamic", dir.path(), program.clone()).await;
-    let entrypoint = [program.path_inside(), "--list".to_owned()];
+    let entrypoint = [program.path_in_image(), "--list".to_owned()];
     let image = image_builder
         .ensure_self_image("kagero.test/dynamic", &entrypoint)
         .await

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use dev::{
-    Dev, NodeProcess, STEP_TIMEOUT, block_on, import_busybox_image, client, is_running, items, signal,
-    status_of, until, web_manifest,
+    Dev, NodeProcess, STEP_TIMEOUT, block_on, client, import_busybox_image, is_running, items,
+    signal, status_of, until, web_manifest,
 };
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
@@ -382,7 +382,7 @@ impl Writer {
     const PATH: &'static str = "/api/v1/namespaces/default/configmaps";
 
     fn new(addresses: &[String]) -> Self {
-        let with_timeout = |address: &String| client(address).with_deadline(Self::TIMEOUT);
+        let with_timeout = |address: &String| client(address).with_timeout(Self::TIMEOUT);
         Self {
             clients: addresses.iter().map(with_timeout).collect(),
             acknowledged: Vec::new(),

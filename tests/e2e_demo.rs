@@ -159,7 +159,10 @@ fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
         "led 0.",
         "3 of 3 voters",
     ] {
-        assert!(report.contains(expected), "{expected} is missing in:\n{report}");
+        assert!(
+            report.contains(expected),
+            "{expected} is missing in:\n{report}"
+        );
     }
     if runtime == "process" {
         assert!(report.contains("Services do not work here"), "{report}");
@@ -301,7 +304,10 @@ fn an_unavailable_image_ends_the_demo_early() {
         "ErrImagePull",
         "error: no pod can run: 0 of 3; ",
     ] {
-        assert!(progress.contains(expected), "{expected} is missing in:\n{progress}");
+        assert!(
+            progress.contains(expected),
+            "{expected} is missing in:\n{progress}"
+        );
     }
     assert!(
         started_at.elapsed() < GIVE_UP_TIMEOUT,

@@ -33,7 +33,7 @@ fn start_four_nodes() -> (Machines, String) {
         machines.start(name, listen, &[]);
     }
     let leader = until("3 voters and 1 learner exist", FORMATION_TIMEOUT, || {
-        let status = status_of(&machines.get("n1").line())?;
+        let status = status_of(&machines.get("n1").node_process())?;
         let learners = status.members.iter().filter(|m| m.role == "learner");
         let is_complete = status.members.len() == 4 && learners.count() == 1;
         is_complete
@@ -137,7 +137,7 @@ fn a_leader_is_replaced_within_its_notice_period() {
     });
     println!("pods run elsewhere {:?} after it", started_at.elapsed());
     until("three other nodes vote", STEP_TIMEOUT, || {
-        let status = status_of(&machines.get(&api_node).line())?;
+        let status = status_of(&machines.get(&api_node).node_process())?;
         let has_vote = |role: &str| matches!(role, "leader" | "voter");
         let mut voters = status.members.iter().filter(|m| has_vote(&m.role));
         let is_victim_voter = voters.clone().any(|member| member.name == victim);
@@ -232,7 +232,7 @@ fn a_volume_moves_with_its_pod_after_a_termination_notice() {
         machines.start(name, listen, &["--snapshots", &url]);
     }
     until("three nodes vote", FORMATION_TIMEOUT, || {
-        let status = status_of(&machines.get("n1").line())?;
+        let status = status_of(&machines.get("n1").node_process())?;
         let voters = status.members.iter().filter(|m| m.role != "learner");
         (voters.count() == 3)
             .then_some(())
@@ -277,7 +277,7 @@ fn a_volume_moves_with_its_pod_after_a_termination_notice() {
     let claim = machines.kubectl_ok(&api_node, &["get", "pvc", "data-db-0", "-o", "yaml"]);
     assert!(!claim.contains("kagero.dev/restore"), "{claim}");
     until("the old copy is removed", STEP_TIMEOUT, || {
-        let folders = machines.folders(&victim);
+        let folders = machines.volume_folders(&victim);
         folders
             .is_empty()
             .then_some(())

@@ -2,7 +2,7 @@
 //!
 //! Some checks are named after a Kubernetes conformance test; they verify the same behaviour as that test. Many checks
 //! share a cluster, because starting a cluster takes most of the time. Faster tests cover the kernel's rules
-//! (`src/pod_network/tests`) and the content of the rules (`src/actors/cluster_with_services`).
+//! (`src/pod_network/tests`) and the content of the rules (`src/actors/services`).
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
-use network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
+use network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
 use serde_json::{Value, json};
 
 const NODES: usize = 3;
@@ -110,7 +110,7 @@ fn assert_all_pods_connect(lab: &Lab) {
         format!(
             "curl -sS -m 5 http://{}/\n{}\n",
             with_port_80(&address),
-            ask_by_udp(&address)
+            udp_request_command(&address)
         )
     };
     let all_addresses = PODS.into_iter().flat_map(|pod| addresses(lab, pod));
@@ -121,7 +121,7 @@ fn assert_all_pods_connect(lab: &Lab) {
         // Each pod answers with its name, over HTTP and over UDP in each address family.
         let expected = PODS
             .into_iter()
-            .flat_map(|pod| vec![pod; 2 * lab.setup.pods.len()]);
+            .flat_map(|pod| vec![pod; 2 * lab.setup.pod_families.len()]);
         assert_eq!(printed, expected.collect::<Vec<_>>(), "{from}");
     }
 }
@@ -133,7 +133,7 @@ fn start_host_network_pod(lab: &Lab) {
     lab.start_pod("host", 1, &json!({}), &spec);
     let host_addresses = lab
         .setup
-        .machines
+        .machine_families
         .iter()
         .map(|family| family.at(1, 0).ip().to_string());
     assert_eq!(addresses(lab, "host"), host_addresses.collect::<Vec<_>>());
@@ -144,7 +144,7 @@ fn pods_reach_each_other(lab: &mut Lab) {
     let pod_cidrs = wait_for_pod_cidrs(lab);
     let pods = PODS.map(|pod| addresses(lab, pod));
     for (pod, ranges) in pods.iter().zip(&pod_cidrs) {
-        assert_eq!(pod.len(), lab.setup.pods.len(), "{pod:?}");
+        assert_eq!(pod.len(), lab.setup.pod_families.len(), "{pod:?}");
         for (address, range) in pod.iter().zip(ranges.as_array().unwrap()) {
             let range = range.as_str().unwrap();
             let network = range.strip_suffix("0/24").or(range.strip_suffix("/64"));
@@ -158,7 +158,7 @@ fn pods_reach_each_other(lab: &mut Lab) {
     assert_all_pods_connect(lab);
 
     lab.kill(3);
-    let answer = lab.ask_from("pod-1", &with_port_80(&pods[2][0]));
+    let answer = lab.http_get_from("pod-1", &with_port_80(&pods[2][0]));
     assert_eq!(
         answer.unwrap(),
         "pod-3",
@@ -272,7 +272,7 @@ fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
             format!("{pod}.peers"),
             format!("{pod}.peers.default.svc.cluster.local"),
         ] {
-            assert_eq!(lab.ask_from("pod-1", &name).unwrap(), pod);
+            assert_eq!(lab.http_get_from("pod-1", &name).unwrap(), pod);
         }
         let hosts = lab.run_in(pod, "cat /etc/hosts").unwrap();
         let hosts_entry = format!("{pod}.peers.default.svc.cluster.local\t{pod}");
@@ -436,7 +436,7 @@ fn cluster_with_services() -> Lab {
 
 /// A Service stops sending requests to pods that are deleted or no longer match its selector.
 fn a_service_follows_its_pods(lab: &Lab) {
-    let udp_reply = lab.run_in("pod-1", &ask_by_udp("web")).unwrap();
+    let udp_reply = lab.run_in("pod-1", &udp_request_command("web")).unwrap();
     assert!(all_pod_names().contains(udp_reply.trim()), "{udp_reply}");
     lab.kubectl(1, "delete pod pod-1 pod-2 --now").unwrap();
     assert_eq!(
@@ -446,7 +446,7 @@ fn a_service_follows_its_pods(lab: &Lab) {
     lab.kubectl(1, "label pod pod-3 app=other --overwrite")
         .unwrap();
     until("nobody answers", STEP_TIMEOUT, || {
-        match lab.ask_from("pod-3", "web") {
+        match lab.http_get_from("pod-3", "web") {
             // After a timeout, curl prints a different message.
             Err(error) if error.contains("Couldn't connect") => Ok(()),
             other => Err(format!("{other:?}")),

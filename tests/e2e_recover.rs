@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use dev::{
     FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running, status_of, until,
 };
-use machines::{Machines, Proxy, free_addresses, pids_of, processes};
+use machines::{Machines, Proxy, free_addresses, pids_by_pod, pids_of};
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// Waits until this many nodes vote; returns the leader.
 fn await_voters(machines: &Machines, api_node: &str, expected: usize) -> String {
     until("enough voters", FORMATION_TIMEOUT, || {
-        let status = status_of(&machines.get(api_node).line())
+        let status = status_of(&machines.get(api_node).node_process())
             .map_err(|error| format!("{error}\n{}", machines.log(api_node)))?;
         let voters = status.members.iter().filter(|m| m.role != "learner");
         if voters.count() == expected {
@@ -106,7 +106,7 @@ fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
     (output.status.code().unwrap(), output_text)
 }
 
-/// Starts three nodes that all vote, with a ConfigMap `older_pod` and three web servers.
+/// Starts three nodes that all vote, with a ConfigMap `before` and three web servers.
 fn start_three_voters() -> Machines {
     let seeds: [String; 3] = free_addresses();
     let mut machines = Machines::new(&seeds);
@@ -230,7 +230,7 @@ fn an_operator_recovers_the_cluster_after_two_of_three_voters_die() {
     let pods = machines.list("n1", &["pods"]);
     let is_on_n1 = |pod: &&Value| pod["spec"]["nodeName"] == "n1";
     let surviving_pods: Vec<Value> = pods.iter().filter(is_on_n1).cloned().collect();
-    let pids_before = processes(&surviving_pods);
+    let pids_before = pids_by_pod(&surviving_pods);
     assert!(
         !surviving_pods.is_empty() && pids_before.values().all(|pids| pids.len() == 1),
         "{pids_before:?}"
@@ -254,7 +254,7 @@ fn an_operator_recovers_the_cluster_after_two_of_three_voters_die() {
     await_voters(&machines, "n4", 3);
     let pods = await_running_pods(&machines, "n5", 3);
     assert_eq!(
-        processes(&surviving_pods),
+        pids_by_pod(&surviving_pods),
         pids_before,
         "the survivor's containers should not have restarted"
     );
@@ -313,7 +313,7 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     let older_pod = run_pod_on(&machines, "n1", "before", "n4");
     proxy.cut();
     until("n1 does not lead", STEP_TIMEOUT, || {
-        match status_of(&machines.get("n2").line()) {
+        match status_of(&machines.get("n2").node_process()) {
             Ok(status) if status.leader != "n1" => Ok(()),
             other => Err(format!("{other:?}")),
         }

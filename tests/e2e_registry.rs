@@ -131,14 +131,18 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     );
     let push_output = other.push(dir).unwrap();
     let blobs_on_voter = Blobs(dir.join("voter/registry")).list();
-    assert_eq!(blobs_on_voter.len(), 3, "expected a manifest, a config and a layer");
+    assert_eq!(
+        blobs_on_voter.len(),
+        3,
+        "expected a manifest, a config and a layer"
+    );
     worker.pull(dir, ":1").unwrap();
     other.push(dir).unwrap();
     drop(other);
-    let digest = push_output.split(' ').find(|word| word.starts_with("sha256:"));
-    worker
-        .pull(dir, &format!("@{}", digest.unwrap()))
-        .unwrap();
+    let digest = push_output
+        .split(' ')
+        .find(|word| word.starts_with("sha256:"));
+    worker.pull(dir, &format!("@{}", digest.unwrap())).unwrap();
     shell_ok(format!(
         "docker pull {0}/shop/app:1; docker rmi {0}/shop/app:1",
         worker.registry

@@ -20,7 +20,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use dev::{FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, until};
-use machines::{Machines, free_addresses, processes};
+use machines::{Machines, free_addresses, pids_by_pod};
 use vms::Vms;
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
@@ -87,7 +87,7 @@ impl Cluster {
     /// Waits until three nodes vote.
     fn await_voters(&self) {
         until("three voters", FORMATION_TIMEOUT, || {
-            let status = status_of(&self.machines.get("n1").line())
+            let status = status_of(&self.machines.get("n1").node_process())
                 .map_err(|error| format!("{error}\n{}", self.machines.log("n1")))?;
             let voters = status.members.iter().filter(|m| m.role != "learner");
             (voters.count() == NODE_NAMES.len())
@@ -109,8 +109,8 @@ impl Cluster {
 
     /// Waits until a snapshot contains the current state; returns its file.
     fn wait_for_snapshot(&self) -> PathBuf {
-        let line = self.machines.get("n1").line();
-        let current_revision = status_of(&line).unwrap().revision;
+        let node_process = self.machines.get("n1").node_process();
+        let current_revision = status_of(&node_process).unwrap().revision;
         until("a snapshot is current", SNAPSHOT_TIMEOUT, || {
             let (path, header) =
                 newest_snapshot(&self.archive.path().join("snapshots")).ok_or("none")?;
@@ -176,7 +176,7 @@ fn await_manifests_applied(cluster: &Cluster) {
 
 /// Kills and restarts every node, and asserts that the pods were not replaced. Returns the pods' current state.
 fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value> {
-    let pids_before = processes(pods);
+    let pids_before = pids_by_pod(pods);
     assert!(
         pids_before.values().all(|pids| pids.len() == 1),
         "{pids_before:?}"
@@ -186,7 +186,7 @@ fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value
     cluster.await_voters();
     let restored_pods = cluster.await_running_pods();
     assert_eq!(
-        processes(pods),
+        pids_by_pod(pods),
         pids_before,
         "the containers should not have restarted"
     );
@@ -308,7 +308,10 @@ fn a_missing_store_or_invalid_manifest_is_refused_at_the_start() {
         let (code, _, errors) = machines.kagero(&[&["run", "--init"], &flags[..]].concat());
         assert_eq!(code, 2, "{errors}");
         for expected in expected_texts {
-            assert!(errors.contains(expected), "{expected} is missing in: {errors}");
+            assert!(
+                errors.contains(expected),
+                "{expected} is missing in: {errors}"
+            );
         }
     }
 }
@@ -342,7 +345,8 @@ fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
                 nodes.stdout,
                 String::from_utf8_lossy(&nodes.stderr).into_owned(),
             );
-            let has_all_nodes = String::from_utf8_lossy(&nodes).lines().count() == vms::MACHINES;
+            let has_all_nodes =
+                String::from_utf8_lossy(&nodes).lines().count() == vms::MEMBER_COUNT;
             has_all_nodes
                 .then_some(())
                 .ok_or_else(|| errors + &vms.log(1))
@@ -384,13 +388,15 @@ fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
 fn assert_empty_machine_gets_state(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let created = vms.run_as_operator(kubeconfig, "kubectl", &["create", "namespace", "before"]);
     assert!(created.status.success(), "{created:?}");
-    vms.replace_last(secret);
-    let server = format!("--server=https://{}:6443", vms::address(vms::MACHINES));
+    vms.replace_last_member(secret);
+    let server = format!("--server=https://{}:6443", vms::address(vms::MEMBER_COUNT));
     until("the empty machine has the state", FORMATION_TIMEOUT, || {
         let get_output =
             vms.run_as_operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
         let exists = get_output.status.success();
-        exists.then_some(()).ok_or_else(|| format!("{get_output:?}"))
+        exists
+            .then_some(())
+            .ok_or_else(|| format!("{get_output:?}"))
     });
 }
 
@@ -466,7 +472,7 @@ fn assert_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: 
     until("the worker is cut off", FORMATION_TIMEOUT, || {
         let nodes = kubectl(&["get", "nodes", "-o", "name"])?;
         let is_logged = vms.log(vms::WORKER).contains("was revoked");
-        let is_cut_off = is_logged && nodes.lines().count() == vms::MACHINES;
+        let is_cut_off = is_logged && nodes.lines().count() == vms::MEMBER_COUNT;
         is_cut_off
             .then_some(())
             .ok_or_else(|| nodes + &vms.log(vms::WORKER))

@@ -251,7 +251,8 @@ fn a_stream_survives_the_loss_of_the_leader() {
     let context = format!("kagero-dev-{}", api_node.name);
     dev.kubectl_ok(&["config", "use-context", &context]);
     run_idle_pod(&dev, "first", &pod_node.name);
-    let mut cat = InteractiveProcess::start(&mut dev.kubectl_command(&["exec", "-i", "first", "--", "cat"]));
+    let mut cat =
+        InteractiveProcess::start(&mut dev.kubectl_command(&["exec", "-i", "first", "--", "cat"]));
     cat.send("before\n");
     until("the stream echoes", STEP_TIMEOUT, || {
         cat.output_with("before\n")

@@ -340,7 +340,7 @@ fn every_panel_shows_data_of_a_live_cluster() {
     let create_ingress = ["create", "ingress", "web", "--rule=/*=web:80"];
     dev.kubectl_ok(&create_ingress);
     let targets: Vec<_> = nodes.iter().map(|node| node.api.clone()).collect();
-    let access = Access::of_kubeconfig(&dev.kubeconfig()).unwrap();
+    let access = Access::from_kubeconfig(&dev.kubeconfig()).unwrap();
     let prometheus = Prometheus::start(&targets, &access.credentials.unwrap());
     let mut without_data = expressions(&dashboard());
     until("every panel shows data", DATA_TIMEOUT, || {
@@ -350,7 +350,8 @@ fn every_panel_shows_data_of_a_live_cluster() {
         curl.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
         // The Service does not exist, but the error response is counted too.
         curl.status().unwrap();
-        without_data.retain(|(_, expression)| !matches!(prometheus.count_series(expression), Ok(1..)));
+        without_data
+            .retain(|(_, expression)| !matches!(prometheus.count_series(expression), Ok(1..)));
         if without_data.is_empty() {
             Ok(())
         } else {

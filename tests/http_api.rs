@@ -45,7 +45,9 @@ use kagero::actors::protocol::registration::register;
 use kagero::actors::protocol::wire::Contact;
 use kagero::raft::PeerId;
 use serde_json::{Value, json};
-use support::client::{Api, CONFIG_MAPS, TABLE, config_map, get, get_as, patch, post, send, start};
+use support::client::{
+    Api, CONFIG_MAPS, TABLE, config_map, get, get_with_accept, patch, post, send, start,
+};
 use support::{Backend, KeepLogsOpen, SetLog};
 
 #[actix_web::test]
@@ -158,7 +160,7 @@ async fn errors_are_status_objects() {
     post(&api, "/api/v1/configmaps", &config_map("a", &json!({})))
         .await
         .fails(405, "MethodNotAllowed");
-    get_as(&api, CONFIG_MAPS, "application/cbor")
+    get_with_accept(&api, CONFIG_MAPS, "application/cbor")
         .await
         .fails(406, "NotAcceptable");
     let text = TestRequest::post().uri(CONFIG_MAPS).set_payload("x");
@@ -225,7 +227,9 @@ async fn a_dry_run_writes_nothing() {
     let (_backend, api) = start().await;
     let dry_run_uri = format!("{CONFIG_MAPS}?dryRun=All");
     assert_eq!(
-        post(&api, &dry_run_uri, &config_map("a", &json!({}))).await.code,
+        post(&api, &dry_run_uri, &config_map("a", &json!({})))
+            .await
+            .code,
         201
     );
     get(&api, &format!("{CONFIG_MAPS}/a"))
@@ -238,15 +242,15 @@ async fn tables_and_metadata_are_served_when_asked() {
     let (_backend, api) = start().await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
     let uri = format!("{CONFIG_MAPS}/a");
-    let table = get_as(&api, &uri, TABLE).await.json();
+    let table = get_with_accept(&api, &uri, TABLE).await.json();
     assert_eq!(table["kind"], "Table");
     assert_eq!(table["rows"][0]["cells"][0], "a");
     assert_eq!(table["rows"][0]["object"]["kind"], "PartialObjectMetadata");
-    let full = get_as(&api, &format!("{uri}?includeObject=Object"), TABLE)
+    let full = get_with_accept(&api, &format!("{uri}?includeObject=Object"), TABLE)
         .await
         .json();
     assert_eq!(full["rows"][0]["object"]["data"]["k"], "v");
-    let bare = get_as(&api, &format!("{uri}?includeObject=None"), TABLE)
+    let bare = get_with_accept(&api, &format!("{uri}?includeObject=None"), TABLE)
         .await
         .json();
     assert!(bare["rows"][0]["object"].is_null());
@@ -255,7 +259,7 @@ async fn tables_and_metadata_are_served_when_asked() {
         .uri(&uri)
         .insert_header(("accept", as_metadata));
     let written = send(&api, write.set_json(config_map("a", &json!({})))).await;
-    let partial = get_as(&api, &uri, as_metadata).await.json();
+    let partial = get_with_accept(&api, &uri, as_metadata).await.json();
     assert_eq!(written.json(), partial);
     assert_eq!(partial["kind"], "PartialObjectMetadata");
     assert!(partial.get("data").is_none());
@@ -394,7 +398,7 @@ async fn resources_are_discovered_in_both_formats() {
     let (_backend, api) = start().await;
     let accept =
         "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
-    let aggregated = get_as(&api, "/api", accept).await;
+    let aggregated = get_with_accept(&api, "/api", accept).await;
     assert!(
         aggregated
             .header("content-type")

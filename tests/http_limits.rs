@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 use actix_web::test::TestRequest;
 use kagero::resource::limits::{
     ACCEPT_BYTES_MAX, BODY_BYTES_MAX, CONTINUE_BYTES_MAX, DEPTH_MAX, KEY_BYTES_MAX,
-    PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_PLACED_VALUES_MAX, PATCH_SAME_ELEMENT_MAX,
-    PATCH_SHIFTED_ELEMENTS_MAX, PATH_BYTES_MAX, QUERY_BYTES_MAX, QUERY_PARAMETERS_MAX,
-    SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, VALUES_MAX,
+    PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_SAME_ELEMENT_MAX,
+    PATCH_SHIFTED_ELEMENTS_MAX, PATCH_WRITTEN_VALUES_MAX, PATH_BYTES_MAX, QUERY_BYTES_MAX,
+    QUERY_PARAMETERS_MAX, SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, VALUES_MAX,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -300,7 +300,7 @@ fn the_work_of_patches_is_bounded() {
         let beyond = patch_repeatedly(json!(list), insert_at_front, shifts).await;
         assert_refused(&beyond, &["/b/0", "move in lists"]);
 
-        let moves = PATCH_PLACED_VALUES_MAX / list.len();
+        let moves = PATCH_WRITTEN_VALUES_MAX / list.len();
         let move_to_itself = json!({"op": "move", "from": "/b", "path": "/b"});
         assert_accepted(&patch_repeatedly(json!(list), move_to_itself.clone(), moves - 2).await);
         let beyond = patch_repeatedly(json!(list), move_to_itself, moves).await;

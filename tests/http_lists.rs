@@ -13,8 +13,8 @@ use actix_web::test::TestRequest;
 use kagero::actors::protocol::messages::WATCH_BATCHES_MAX;
 use serde_json::{Value, json};
 use support::client::{
-    Api, CONFIG_MAPS, Lines, TABLE, config_map, event, fill, get, get_as, names, patch, post, send,
-    start,
+    Api, CONFIG_MAPS, TABLE, WatchStream, config_map, create_config_maps, event, get,
+    get_with_accept, names, patch, post, send, start,
 };
 use support::{CutWatchersOff, ForgetHistory};
 
@@ -22,7 +22,7 @@ use support::{CutWatchersOff, ForgetHistory};
 #[actix_web::test]
 async fn list_chunks() {
     let (backend, api) = start().await;
-    fill(&backend, 10).await;
+    create_config_maps(&backend, 10).await;
     let first = get(&api, &format!("{CONFIG_MAPS}?limit=4")).await.json();
     assert_eq!(first["kind"], "ConfigMapList");
     assert_eq!(first["metadata"]["remainingItemCount"], 6);
@@ -49,7 +49,7 @@ async fn list_chunks() {
 #[actix_web::test]
 async fn list_chunks_compacted() {
     let (backend, api) = start().await;
-    fill(&backend, 6).await;
+    create_config_maps(&backend, 6).await;
     let token =
         get(&api, &format!("{CONFIG_MAPS}?limit=2")).await.json()["metadata"]["continue"].clone();
     // The server keeps the state of only a few paged lists. Start enough new lists to evict the first list's state.
@@ -76,14 +76,16 @@ async fn list_chunks_compacted() {
 #[actix_web::test]
 async fn long_lists_are_streamed_whole() {
     let (backend, api) = start().await;
-    fill(&backend, 3_000).await;
+    create_config_maps(&backend, 3_000).await;
     let all = get(&api, "/api/v1/configmaps").await.json();
     assert_eq!(names(&all).len(), 3_000);
     let half = get(&api, "/api/v1/configmaps?labelSelector=n%3D1")
         .await
         .json();
     assert_eq!(names(&half).len(), 1_500);
-    let table = get_as(&api, "/api/v1/configmaps", TABLE).await.json();
+    let table = get_with_accept(&api, "/api/v1/configmaps", TABLE)
+        .await
+        .json();
     assert_eq!(table["rows"].as_array().unwrap().len(), 3_000);
     assert_eq!(table["columnDefinitions"][0]["name"], "Name");
     // There is no `remainingItemCount`, because counting the remaining objects would take longer than sending the page.
@@ -95,7 +97,7 @@ async fn long_lists_are_streamed_whole() {
 #[actix_web::test]
 async fn lists_honour_selectors_and_resource_versions() {
     let (backend, api) = start().await;
-    fill(&backend, 4).await;
+    create_config_maps(&backend, 4).await;
     let by_name = get(
         &api,
         &format!("{CONFIG_MAPS}?fieldSelector=metadata.name%3Dc-00002"),
@@ -104,7 +106,14 @@ async fn lists_honour_selectors_and_resource_versions() {
     .json();
     assert_eq!(names(&by_name), ["c-00002"]);
     let selectors = "labelSelector=n%3D1&fieldSelector=metadata.name%3Dc-00002";
-    assert!(names(&get(&api, &format!("{CONFIG_MAPS}?{selectors}")).await.json()).is_empty());
+    assert!(
+        names(
+            &get(&api, &format!("{CONFIG_MAPS}?{selectors}"))
+                .await
+                .json()
+        )
+        .is_empty()
+    );
     let others = get(
         &api,
         &format!("{CONFIG_MAPS}?fieldSelector=metadata.name!%3Dc-00002"),
@@ -116,15 +125,20 @@ async fn lists_honour_selectors_and_resource_versions() {
     let exact_revision_uri = |revision: &str| {
         format!("{CONFIG_MAPS}?resourceVersion={revision}&resourceVersionMatch=Exact")
     };
-    assert_eq!(get(&api, &exact_revision_uri(current_revision)).await.code, 200);
-    get(&api, &exact_revision_uri("1")).await.fails(410, "Expired");
+    assert_eq!(
+        get(&api, &exact_revision_uri(current_revision)).await.code,
+        200
+    );
+    get(&api, &exact_revision_uri("1"))
+        .await
+        .fails(410, "Expired");
 }
 
 #[actix_web::test]
 async fn a_watch_sends_existing_objects_and_then_changes() {
     let (_backend, api) = start().await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
-    let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=true"), "").await;
+    let mut watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=true")).await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     post(&api, CONFIG_MAPS, &config_map("b", &json!({}))).await;
     assert_eq!(watch.event().await, event("ADDED", "b"));
@@ -180,8 +194,9 @@ async fn watch_leaves_selector() {
     let (_backend, api) = start().await;
     let start_version = post(&api, CONFIG_MAPS, &config_map("a", &json!({"on": "no"}))).await;
     let start_version = version(&start_version.json());
-    let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=on%3Dyes&resourceVersion={start_version}");
-    let mut watch = Lines::open(&api, &uri, "").await;
+    let uri =
+        format!("{CONFIG_MAPS}?watch=1&labelSelector=on%3Dyes&resourceVersion={start_version}");
+    let mut watch = WatchStream::open(&api, &uri).await;
     for on in ["yes", "no", "still-no", "yes"] {
         update(&api, "a", &json!({"on": on}), on).await;
     }
@@ -201,8 +216,8 @@ async fn watch_leaves_selector() {
 async fn a_watch_can_be_requested_by_its_path() {
     let (_backend, api) = start().await;
     let watch_path = CONFIG_MAPS.replace("/v1/", "/v1/watch/");
-    let mut watch = Lines::open(&api, &watch_path, "").await;
-    let mut watch_of_b = Lines::open(&api, &format!("{watch_path}/b?watch=false"), "").await;
+    let mut watch = WatchStream::open(&api, &watch_path).await;
+    let mut watch_of_b = WatchStream::open(&api, &format!("{watch_path}/b?watch=false")).await;
     for name in ["a", "b"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({}))).await;
         assert_eq!(watch.event().await, event("ADDED", name));
@@ -218,9 +233,10 @@ async fn watch_label_filter() {
     let (_backend, api) = start().await;
     let open = async |values: &str| {
         let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=w%20in%20({values})");
-        Lines::open(&api, &uri, "").await
+        WatchStream::open(&api, &uri).await
     };
-    let (mut watch_a, mut watch_b, mut watch_both) = (open("a").await, open("b").await, open("a,b").await);
+    let (mut watch_a, mut watch_b, mut watch_both) =
+        (open("a").await, open("b").await, open("a,b").await);
     for name in ["a", "b", "c"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({"w": name}))).await;
         update(&api, name, &json!({"w": name}), "changed").await;
@@ -231,7 +247,8 @@ async fn watch_label_filter() {
         let last = config_map(&format!("last-{name}"), &json!({"w": name}));
         post(&api, CONFIG_MAPS, &last).await;
     }
-    let lifecycle = |name: &str| ["ADDED", "MODIFIED", "DELETED"].map(|event_type| event(event_type, name));
+    let lifecycle =
+        |name: &str| ["ADDED", "MODIFIED", "DELETED"].map(|event_type| event(event_type, name));
     for expected in [lifecycle("a"), lifecycle("b")].as_flattened() {
         assert_eq!(watch_both.event().await, *expected);
     }
@@ -247,7 +264,7 @@ async fn watch_label_filter() {
 #[actix_web::test]
 async fn watch_from_version_and_watch_resume() {
     let (_backend, api) = start().await;
-    let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=1"), "").await;
+    let mut watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=1")).await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
     let first = update(&api, "a", &json!({}), "1").await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
@@ -257,7 +274,7 @@ async fn watch_from_version_and_watch_resume() {
     let second = update(&api, "a", &json!({}), "2").await;
     remove(&api, "a").await;
     let uri = format!("{CONFIG_MAPS}?watch=1&resourceVersion={last_seen_version}");
-    let mut watch = Lines::open(&api, &uri, "").await;
+    let mut watch = WatchStream::open(&api, &uri).await;
     let next = watch.next().await.unwrap();
     assert_eq!(
         (&next["type"], version(&next["object"])),
@@ -270,7 +287,7 @@ async fn watch_from_version_and_watch_resume() {
 #[actix_web::test]
 async fn watch_same_order() {
     let (_backend, api) = start().await;
-    let mut first_watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=1"), "").await;
+    let mut first_watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=1")).await;
     let (mut watches, mut versions) = (Vec::new(), Vec::new());
     for round in 0..30 {
         let name = format!("c{}", round % 4);
@@ -282,7 +299,7 @@ async fn watch_same_order() {
         }
         let version = version(&first_watch.next().await.unwrap()["object"]);
         let uri = format!("{CONFIG_MAPS}?watch=1&resourceVersion={version}");
-        watches.push(Lines::open(&api, &uri, "").await);
+        watches.push(WatchStream::open(&api, &uri).await);
         versions.push(version);
     }
     for (number, mut watch) in watches.into_iter().enumerate() {
@@ -299,7 +316,7 @@ async fn a_watch_for_one_name_ignores_names_with_the_same_prefix() {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({}))).await;
     }
     let uri = format!("{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name%3Da");
-    let mut watch = Lines::open(&api, &uri, "").await;
+    let mut watch = WatchStream::open(&api, &uri).await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     for name in ["a-1", "a"] {
         send(
@@ -322,7 +339,7 @@ async fn a_watch_ends_with_a_bookmark_at_its_timeout() {
     .await
     .json();
     let uri = format!("{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds=1");
-    let mut watch = Lines::open(&api, &uri, "").await;
+    let mut watch = WatchStream::open(&api, &uri).await;
     let bookmark = watch.next().await.unwrap();
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["kind"], "ConfigMap");
@@ -340,9 +357,9 @@ async fn a_watch_ends_with_a_bookmark_at_its_timeout() {
 #[actix_web::test]
 async fn a_streaming_list_marks_the_end_of_its_initial_objects() {
     let (backend, api) = start().await;
-    fill(&backend, 600).await;
+    create_config_maps(&backend, 600).await;
     let options = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
-    let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?{options}"), "").await;
+    let mut watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?{options}")).await;
     for number in 0..600 {
         assert_eq!(
             watch.event().await,
@@ -366,14 +383,10 @@ async fn a_streaming_list_marks_the_end_of_its_initial_objects() {
 #[actix_web::test]
 async fn a_watch_from_a_compacted_revision_gets_410() {
     let (backend, api) = start().await;
-    fill(&backend, 3).await;
+    create_config_maps(&backend, 3).await;
     backend.send(ForgetHistory).await.unwrap();
-    let mut watch = Lines::open(
-        &api,
-        &format!("{CONFIG_MAPS}?watch=true&resourceVersion=1"),
-        "",
-    )
-    .await;
+    let mut watch =
+        WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=true&resourceVersion=1")).await;
     let line = watch.next().await.unwrap();
     assert_eq!(
         (&line["type"], &line["object"]["code"]),
@@ -387,7 +400,8 @@ async fn a_watch_from_a_compacted_revision_gets_410() {
 async fn a_table_watch_sends_its_column_definitions_once() {
     let (_backend, api) = start().await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
-    let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=true"), TABLE).await;
+    let mut watch =
+        WatchStream::open_with_accept(&api, &format!("{CONFIG_MAPS}?watch=true"), TABLE).await;
     let first = watch.next().await.unwrap();
     assert_eq!(first["object"]["columnDefinitions"][0]["name"], "Name");
     assert_eq!(
@@ -403,8 +417,8 @@ async fn a_table_watch_sends_its_column_definitions_once() {
 #[actix_web::test]
 async fn a_watcher_that_does_not_read_is_cut_off() {
     let (backend, api) = start().await;
-    let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=true"), "").await;
-    fill(&backend, WATCH_BATCHES_MAX + 10).await;
+    let mut watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=true")).await;
+    create_config_maps(&backend, WATCH_BATCHES_MAX + 10).await;
     for number in 0..WATCH_BATCHES_MAX {
         let expected = event("ADDED", &format!("c-{number:05}"));
         assert_eq!(watch.event().await, expected);
@@ -419,8 +433,8 @@ async fn a_watcher_that_does_not_read_is_cut_off() {
 async fn a_watch_that_was_cut_off_ends_without_a_bookmark() {
     let (backend, api) = start().await;
     let uri = format!("{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds=1");
-    let mut watch = Lines::open(&api, &uri, "").await;
-    fill(&backend, 1).await;
+    let mut watch = WatchStream::open(&api, &uri).await;
+    create_config_maps(&backend, 1).await;
     backend.send(CutWatchersOff).await.unwrap();
     post(&api, CONFIG_MAPS, &config_map("unseen", &json!({}))).await;
     // Wait past the timeout. A bookmark at the timeout would name a revision whose change the watch has missed.

@@ -67,7 +67,8 @@ async fn one_connection_serves_many_requests_failures_included() {
     let server = Server::start();
     let mut client = server.client().await;
     for _ in 0..3 {
-        let (code, body) = code_and_body(send(&mut client, request("GET", "/healthz", "")).await).await;
+        let (code, body) =
+            code_and_body(send(&mut client, request("GET", "/healthz", "")).await).await;
         assert_eq!((code, &body[..]), (200, &b"ok"[..]));
         let (code, body) =
             code_and_body(send(&mut client, request("POST", "/api/v1/frogs", "{}")).await).await;
@@ -193,7 +194,10 @@ async fn a_watch_ends_even_if_its_client_reads_nothing() {
         let annotations = json!({"a": "x".repeat(100_000)});
         let body = json!({"metadata": {"name": format!("n{n}"), "annotations": annotations}});
         let create = request("POST", "/api/v1/namespaces", body.to_string());
-        assert_eq!(code_and_body(send(&mut observer, create).await).await.0, 201);
+        assert_eq!(
+            code_and_body(send(&mut observer, create).await).await.0,
+            201
+        );
     }
     let mut stream = server.stream().await;
     let head = "GET /api/v1/namespaces?watch=true&timeoutSeconds=1 HTTP/1.1\r\nhost: test\r\n\r\n";
@@ -216,7 +220,8 @@ async fn events_arrive_as_they_happen() {
     for name in ["a", "b"] {
         let body = json!({"metadata": {"name": name}}).to_string();
         let (code, _) =
-            code_and_body(send(&mut writer, request("POST", "/api/v1/namespaces", body)).await).await;
+            code_and_body(send(&mut writer, request("POST", "/api/v1/namespaces", body)).await)
+                .await;
         assert_eq!(code, 201);
         let frame = tokio::time::timeout(TIMEOUT, events.frame())
             .await
@@ -314,7 +319,10 @@ async fn requests_pipelined_after_a_watch_are_not_read() {
         }
     };
     let send_result = tokio::time::timeout(Duration::from_millis(500), send_all).await;
-    assert!(send_result.is_err(), "the server read all pipelined requests");
+    assert!(
+        send_result.is_err(),
+        "the server read all pipelined requests"
+    );
     // The server reads at most 16 KiB at once, and then reads at most 1 KiB ahead.
     assert!(
         sent_bytes <= PIPE_BYTES + 17 * 1024,

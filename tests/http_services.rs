@@ -6,8 +6,8 @@ mod support;
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
-use support::client::{Api, Lines, event, get, names, patch, post, send, start};
-use support::kubectl::{Kubectl, programs};
+use support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
+use support::kubectl::{Kubectl, kubectl_programs};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const MERGE: &str = "application/merge-patch+json";
@@ -18,10 +18,19 @@ fn service(name: &str, labels: &Value) -> Value {
 
 /// Uses every verb on a resource while a watch is open: create, get, list, watch, patch, update, delete and
 /// deletecollection. `change` is a merge patch.
-async fn assert_every_verb_works(api: &impl Api, group: &str, plural: &str, object: Value, change: Value) {
+async fn assert_every_verb_works(
+    api: &impl Api,
+    group: &str,
+    plural: &str,
+    object: Value,
+    change: Value,
+) {
     let discovery = get(api, group).await.json();
     let resources = discovery["resources"].as_array().unwrap();
-    let resource = resources.iter().find(|item| item["name"] == plural).unwrap();
+    let resource = resources
+        .iter()
+        .find(|item| item["name"] == plural)
+        .unwrap();
     assert!(
         resource["verbs"].as_array().unwrap().len() >= 8,
         "{resource}"
@@ -32,7 +41,7 @@ async fn assert_every_verb_works(api: &impl Api, group: &str, plural: &str, obje
         ""
     };
     let uri = format!("{group}{namespace}/{plural}");
-    let mut watch = Lines::open(api, &format!("{uri}?watch=true"), "").await;
+    let mut watch = WatchStream::open(api, &format!("{uri}?watch=true")).await;
     let name = object["metadata"]["name"].as_str().unwrap().to_owned();
     let created = post(api, &uri, &object).await;
     assert_eq!(created.code, 201, "{}", created.text());
@@ -59,7 +68,9 @@ async fn assert_every_verb_works(api: &impl Api, group: &str, plural: &str, obje
     assert_eq!(names(&get(api, &uri).await.json()), [name.as_str()]);
     let selector_uri = format!("{uri}?labelSelector=one%3Dof-these");
     assert_eq!(
-        send(api, TestRequest::delete().uri(&selector_uri)).await.code,
+        send(api, TestRequest::delete().uri(&selector_uri))
+            .await
+            .code,
         200
     );
     assert_eq!(watch.event().await, event("DELETED", &name));
@@ -117,7 +128,7 @@ async fn ipaddress_api_and_servicecidr_api() {
 #[actix_web::test]
 async fn service_status() {
     let (_backend, api) = start().await;
-    let mut watch = Lines::open(&api, &format!("{SERVICES}?watch=true"), "").await;
+    let mut watch = WatchStream::open(&api, &format!("{SERVICES}?watch=true")).await;
     post(&api, SERVICES, &service("a", &json!({}))).await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     let uri = format!("{SERVICES}/a/status");
@@ -216,7 +227,8 @@ async fn service_clusterip_to_externalname_and_service_nodeport_to_externalname(
 async fn service_externalname_to_clusterip_and_service_externalname_to_nodeport() {
     for to in ["ClusterIP", "NodePort"] {
         let external_name = json!({"type": "ExternalName", "externalName": "db.example"});
-        let [before, after] = change_type(external_name, json!({"type": to, "externalName": null})).await;
+        let [before, after] =
+            change_type(external_name, json!({"type": to, "externalName": null})).await;
         assert!(
             before["clusterIP"].is_null() && after["clusterIP"].is_string(),
             "{after}"
@@ -239,7 +251,9 @@ async fn service_delete_many() {
     }
     let selector_uri = format!("{SERVICES}?labelSelector=group%3Dx");
     assert_eq!(
-        send(&api, TestRequest::delete().uri(&selector_uri)).await.code,
+        send(&api, TestRequest::delete().uri(&selector_uri))
+            .await
+            .code,
         200
     );
     let all = get(&api, "/api/v1/services").await.json();
@@ -353,7 +367,7 @@ async fn proxy_ports_schemes() {
 
 #[actix_web::test]
 async fn kubectl_creates_and_shows_services() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         for (command, expected_cells) in [
             (
@@ -379,7 +393,10 @@ async fn kubectl_creates_and_shows_services() {
                 .prints("created");
             let name = command.split(' ').nth(1).unwrap();
             let table = kubectl.run(&format!("get svc {name}")).await.succeeds();
-            assert!(expected_cells.iter().all(|cell| table.contains(cell)), "{table}");
+            assert!(
+                expected_cells.iter().all(|cell| table.contains(cell)),
+                "{table}"
+            );
         }
         let err = kubectl
             .run("create service nodeport e --tcp=80 --node-port=30080")

@@ -13,7 +13,7 @@ mod support;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use support::SetLog;
-use support::kubectl::{Kubectl, programs, write_program};
+use support::kubectl::{Kubectl, kubectl_programs, write_program};
 
 fn deployment(image: &str) -> Value {
     json!({
@@ -60,7 +60,7 @@ fn rolled_out_status(generation: &Value, replicas: u32) -> Value {
 
 #[actix_web::test]
 async fn a_config_map_is_created_changed_and_deleted() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .run("create configmap a --from-literal=k=v")
@@ -87,7 +87,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
         ] {
             let type_flag = format!("--type={patch_type}");
             kubectl
-                .pipe(&["patch", "cm", "a", &type_flag, "-p", patch], "")
+                .run_with_input(&["patch", "cm", "a", &type_flag, "-p", patch], "")
                 .await
                 .prints("patched");
         }
@@ -102,13 +102,13 @@ async fn a_config_map_is_created_changed_and_deleted() {
         let mut object = kubectl.get("cm a").await;
         object["data"] = json!({"k": "replaced"});
         kubectl
-            .pipe(&["replace", "-f", "-"], &object.to_string())
+            .run_with_input(&["replace", "-f", "-"], &object.to_string())
             .await
             .prints("replaced");
         // The object still has its old `resourceVersion`, so the second replacement conflicts.
         object["data"] = json!({"k": "late"});
         let err = kubectl
-            .pipe(&["replace", "-f", "-"], &object.to_string())
+            .run_with_input(&["replace", "-f", "-"], &object.to_string())
             .await
             .fails();
         assert!(err.contains("the object has been modified"), "{err}");
@@ -130,7 +130,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
 
 #[actix_web::test]
 async fn manifests_are_applied_diffed_and_checked() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .apply(&deployment("i:1"))
@@ -138,18 +138,20 @@ async fn manifests_are_applied_diffed_and_checked() {
             .prints("deployment.apps/web created");
         kubectl.apply(&deployment("i:1")).await.prints("unchanged");
         let diff = ["diff", "-f", "-"];
-        let result = kubectl.pipe(&diff, &deployment("i:2").to_string()).await;
-        assert!(result.out.contains("+      - image: i:2"), "{result:#?}");
+        let result = kubectl
+            .run_with_input(&diff, &deployment("i:2").to_string())
+            .await;
+        assert!(result.stdout.contains("+      - image: i:2"), "{result:#?}");
         assert_eq!(
             kubectl
-                .pipe(&diff, &deployment("i:1").to_string())
+                .run_with_input(&diff, &deployment("i:1").to_string())
                 .await
                 .succeeds(),
             ""
         );
         let dry_run = ["apply", "--dry-run=server", "-f", "-"];
         kubectl
-            .pipe(&dry_run, &deployment("i:2").to_string())
+            .run_with_input(&dry_run, &deployment("i:2").to_string())
             .await
             .prints("(server dry run)");
         kubectl.apply(&deployment("i:2")).await.prints("configured");
@@ -175,7 +177,7 @@ async fn manifests_are_applied_diffed_and_checked() {
 
 #[actix_web::test]
 async fn a_deployment_is_scaled() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .run("create deployment web --image=i:1 --replicas=2")
@@ -194,7 +196,7 @@ async fn a_deployment_is_scaled() {
             !kubectl
                 .run("scale deploy web --current-replicas=3 --replicas=9")
                 .await
-                .ok
+                .success
         );
         assert_eq!(kubectl.get("deploy web").await["spec"]["replicas"], 5);
     }
@@ -202,7 +204,7 @@ async fn a_deployment_is_scaled() {
 
 #[actix_web::test]
 async fn a_change_of_a_deployment_is_rolled_back() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .run("create deployment web --image=i:1 --replicas=5")
@@ -251,7 +253,7 @@ async fn a_change_of_a_deployment_is_rolled_back() {
 
 #[actix_web::test]
 async fn a_rollout_is_awaited_paused_and_resumed() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .run("create deployment web --image=i:1 --replicas=5")
@@ -313,7 +315,7 @@ async fn bind_to_node(kubectl: &Kubectl, pod: &str) {
 
 #[actix_web::test]
 async fn a_pod_is_watched_and_described_and_its_log_is_read() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let mut list_watch = kubectl.start("get pods -w");
         kubectl
@@ -370,7 +372,7 @@ async fn remove_pod(kubectl: &Kubectl, pod: &str) {
 
 #[actix_web::test]
 async fn a_node_is_cordoned_tainted_and_drained() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
         kubectl.apply(&node).await.prints("created");
@@ -415,7 +417,7 @@ async fn a_node_is_cordoned_tainted_and_drained() {
 
 #[actix_web::test]
 async fn discovery_and_explain_commands_work() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl.run("version").await.prints("v1.33.0+kagero.");
         kubectl.run("api-resources").await.prints("deployments");
@@ -460,7 +462,7 @@ async fn discovery_and_explain_commands_work() {
 
 #[actix_web::test]
 async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"},
@@ -469,7 +471,7 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
         let applied = kubectl.apply(&pod).await;
         let warning =
             "Warning: spec.containers[0].lifecycle.stopSignal: not served by Kagero yet; ignored";
-        assert!(applied.err.contains(warning), "{applied:#?}");
+        assert!(applied.stderr.contains(warning), "{applied:#?}");
         applied.prints("pod/p created");
         bind_to_node(&kubectl, "p").await;
         kubectl.set_status("pod p", &running_status()).await;
@@ -485,7 +487,7 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
 
 #[actix_web::test]
 async fn storage_is_shown_as_kubernetes_shows_it() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
         let class = json!({
@@ -526,7 +528,7 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
             .prints("[kubernetes.io/pvc-protection]");
         let resize = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}).to_string();
         let err = kubectl
-            .pipe(&["patch", "pvc", "data", "-p", &resize], "")
+            .run_with_input(&["patch", "pvc", "data", "-p", &resize], "")
             .await
             .fails();
         assert!(err.contains("spec is immutable after creation"), "{err}");

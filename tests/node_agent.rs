@@ -36,45 +36,49 @@ use tokio::sync::mpsc;
 /// How long a test waits for a report.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Replaces the node's session: forwards reports to the test.
-struct Link(
-    mpsc::UnboundedSender<PodReport>,
-    mpsc::UnboundedSender<PodNote>,
-);
+/// The Raft term of the leader that the tests imitate.
+const LEADER_TERM: u64 = 1;
 
-impl Actor for Link {
+/// Replaces the node's session with the leader. It forwards the agent's reports and notes (Events) to the test.
+struct FakeSession {
+    reports: mpsc::UnboundedSender<PodReport>,
+    notes: mpsc::UnboundedSender<PodNote>,
+}
+
+impl Actor for FakeSession {
     type Context = Context<Self>;
 }
 
-impl Handler<PodReports> for Link {
+impl Handler<PodReports> for FakeSession {
     type Result = ();
 
     fn handle(&mut self, reports: PodReports, _: &mut Self::Context) {
         for report in reports.0 {
             // The test may have ended already.
-            let _ = self.0.send(report);
+            let _ = self.reports.send(report);
         }
     }
 }
 
-impl Handler<PodNotes> for Link {
+impl Handler<PodNotes> for FakeSession {
     type Result = ();
 
     fn handle(&mut self, notes: PodNotes, _: &mut Self::Context) {
         for note in notes.0 {
-            let _ = self.1.send(note);
+            let _ = self.notes.send(note);
         }
     }
 }
 
+/// A node agent, and the channels on which its reports and notes arrive.
 struct Node {
     agent: Addr<NodeAgent>,
     reports: mpsc::UnboundedReceiver<PodReport>,
     notes: mpsc::UnboundedReceiver<PodNote>,
 }
 
-fn start(dir: &Path) -> Node {
-    let (sender, reports) = mpsc::unbounded_channel();
+fn start_node(dir: &Path) -> Node {
+    let (report_sender, reports) = mpsc::unbounded_channel();
     let (note_sender, notes) = mpsc::unbounded_channel();
     let clock = Rc::new(SystemClock::new());
     let runtime = ProcessRuntime::with_program(
@@ -93,11 +97,15 @@ fn start(dir: &Path) -> Node {
         runtime: "process",
         services: kagero::agent::ServiceLinks::default(),
     };
-    let link = Link(sender, note_sender).start();
-    let (runtime, reports_to) = (Rc::new(runtime), link.clone().recipient());
+    let session = FakeSession {
+        reports: report_sender,
+        notes: note_sender,
+    };
+    let session = session.start();
+    let (runtime, reports_to) = (Rc::new(runtime), session.clone().recipient());
     let agent = NodeAgent::new(info, runtime, clock, Entropy::from_seed(1), reports_to);
     let prober = Rc::new(NetworkProber::new(Rc::new(Tcp)));
-    let agent = agent.with_probes(prober, link.recipient()).start();
+    let agent = agent.with_probes(prober, session.recipient()).start();
     Node {
         agent,
         reports,
@@ -106,8 +114,18 @@ fn start(dir: &Path) -> Node {
 }
 
 impl Node {
+    /// Sends the full set of the node's pods.
+    async fn assign_all(&self, term: u64, pods: &[Value]) -> Result<(), AssignRefused> {
+        self.assign(term, true, pods).await
+    }
+
+    /// Sends only new and changed pods.
+    async fn assign_changes(&self, term: u64, pods: &[Value]) -> Result<(), AssignRefused> {
+        self.assign(term, false, pods).await
+    }
+
     async fn assign(&self, term: u64, full: bool, pods: &[Value]) -> Result<(), AssignRefused> {
-        let wire = |pod: &Value| WireAssignment {
+        let to_assignment = |pod: &Value| WireAssignment {
             uid: pod["metadata"]["uid"]
                 .as_str()
                 .unwrap_or_default()
@@ -121,13 +139,13 @@ impl Node {
             term,
             full,
             maps: Vec::new(),
-            upsert: pods.iter().map(wire).collect(),
+            upsert: pods.iter().map(to_assignment).collect(),
             remove: Vec::new(),
         };
         self.agent.send(assign).await.unwrap()
     }
 
-    /// Waits for the first report that satisfies the condition.
+    /// Waits for the first report that satisfies the condition, and returns the pod status in that report.
     async fn await_report(&mut self, is_expected: impl Fn(&PodReport, &Value) -> bool) -> Value {
         let wait = async {
             loop {
@@ -154,7 +172,7 @@ fn pod(uid: &str, script: &str) -> Value {
     })
 }
 
-fn deleted(mut pod: Value) -> Value {
+fn marked_deleted(mut pod: Value) -> Value {
     pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(1);
     pod
@@ -163,11 +181,13 @@ fn deleted(mut pod: Value) -> Value {
 #[actix_web::test]
 async fn a_pod_runs_serves_logs_and_is_deleted() {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let pod = pod("lives", "echo hello; exec sleep 1000");
-    let early = node.assign(1, false, std::slice::from_ref(&pod)).await;
-    assert_eq!(early, Err(AssignRefused::FullSetWanted));
-    node.assign(1, true, std::slice::from_ref(&pod))
+    let before_full_set = node
+        .assign_changes(LEADER_TERM, std::slice::from_ref(&pod))
+        .await;
+    assert_eq!(before_full_set, Err(AssignRefused::FullSetWanted));
+    node.assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
     let status = node
@@ -179,7 +199,7 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
         .unwrap();
     assert!(id.starts_with("process://"), "{id}");
 
-    let read = ReadLog {
+    let log_request = ReadLog {
         pod: "p".to_owned(),
         uid: "lives".to_owned(),
         container: "c".to_owned(),
@@ -189,7 +209,7 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
             ..LogOptions::default()
         },
     };
-    let mut log = node.agent.send(read.clone()).await.unwrap().unwrap();
+    let mut log = node.agent.send(log_request.clone()).await.unwrap().unwrap();
     let mut text = Vec::new();
     let read_to_end = async {
         while let Some(piece) = log.recv().await {
@@ -198,11 +218,16 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
     };
     tokio::time::timeout(TIMEOUT, read_to_end).await.unwrap();
     assert_eq!(text, b"hell");
-    let unknown = ReadLog {
+    let unknown_container = ReadLog {
         container: "none".to_owned(),
-        ..read
+        ..log_request
     };
-    let refused = node.agent.send(unknown).await.unwrap().unwrap_err();
+    let refused = node
+        .agent
+        .send(unknown_container)
+        .await
+        .unwrap()
+        .unwrap_err();
     assert_eq!(refused.code, 400);
 
     let description = node.agent.send(DescribeNode::default()).await.unwrap();
@@ -210,7 +235,9 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
     assert_eq!(description.problem, None);
     assert!(description.usage[0].containers["c"].memory_bytes > 0);
 
-    node.assign(1, false, &[deleted(pod)]).await.unwrap();
+    node.assign_changes(LEADER_TERM, &[marked_deleted(pod)])
+        .await
+        .unwrap();
     node.await_report(|report, _| report.gone).await;
     assert!(!dir.path().join("run/pods/lives").exists());
 }
@@ -218,9 +245,9 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
 #[actix_web::test]
 async fn a_crash_is_noticed_and_counted() {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let pod = pod("crashes", "exit 3");
-    node.assign(1, true, std::slice::from_ref(&pod))
+    node.assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
     let is_backing_off = |status: &Value| {
@@ -230,7 +257,9 @@ async fn a_crash_is_noticed_and_counted() {
     let container = &status["containerStatuses"][0];
     assert_eq!(container["restartCount"], 1);
     assert_eq!(container["lastState"]["terminated"]["exitCode"], 3);
-    node.assign(1, false, &[deleted(pod)]).await.unwrap();
+    node.assign_changes(LEADER_TERM, &[marked_deleted(pod)])
+        .await
+        .unwrap();
     node.await_report(|report, _| report.gone).await;
 }
 
@@ -238,28 +267,31 @@ async fn a_crash_is_noticed_and_counted() {
 async fn a_new_agent_adopts_running_pods_and_obeys_only_the_newest_leader() {
     let dir = RuntimeDir::new();
     let pod = pod("adopted", "exec sleep 1000");
-    let mut first = start(dir.path());
-    first
-        .assign(1, true, std::slice::from_ref(&pod))
+    let mut old_node = start_node(dir.path());
+    old_node
+        .assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let before = first
+    let before = old_node
         .await_report(|_, status| status["phase"] == "Running")
         .await;
 
-    let mut second = start(dir.path());
-    second
-        .assign(2, true, std::slice::from_ref(&pod))
+    let mut new_node = start_node(dir.path());
+    new_node
+        .assign_all(LEADER_TERM + 1, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let after = second
+    let after = new_node
         .await_report(|_, status| status["phase"] == "Running")
         .await;
     let container_status = |status: &Value| status["containerStatuses"][0].clone();
     assert_eq!(container_status(&before), container_status(&after));
-    let old = second.assign(1, true, &[]).await;
+    let from_old_leader = new_node.assign_all(LEADER_TERM, &[]).await;
     let refused = AssignRefused::Superseded { epoch: 0, term: 2 };
-    assert_eq!(old, Err(refused));
-    second.assign(2, false, &[deleted(pod)]).await.unwrap();
-    second.await_report(|report, _| report.gone).await;
+    assert_eq!(from_old_leader, Err(refused));
+    new_node
+        .assign_changes(LEADER_TERM + 1, &[marked_deleted(pod)])
+        .await
+        .unwrap();
+    new_node.await_report(|report, _| report.gone).await;
 }

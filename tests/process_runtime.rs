@@ -1,4 +1,4 @@
-//! Tests what is special to the process runtime. The suite `runtimes` checks what all runtimes do.
+//! Tests behaviour that only the process runtime has. The suite `runtimes` tests the behaviour that all runtimes share.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -68,6 +68,7 @@ async fn an_endless_log_takes_little_memory() {
     let blocks = |file: std::io::Result<std::fs::DirEntry>| {
         std::os::unix::fs::MetadataExt::blocks(&file.unwrap().metadata().unwrap())
     };
+    // `blocks` counts units of 512 bytes.
     let used_bytes = files.map(blocks).sum::<u64>() * 512;
     assert!(used_bytes <= 9 << 20, "{used_bytes} bytes");
     let tail = LogQuery {
@@ -81,7 +82,7 @@ async fn an_endless_log_takes_little_memory() {
 }
 
 #[actix_web::test]
-async fn a_stop_also_ends_processes_that_outlive_the_first_one() {
+async fn stopping_a_container_also_ends_processes_that_outlive_its_main_process() {
     let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
     let script = "(trap '' TERM; sleep 3600) & echo $!; trap 'exit 0' TERM; echo ready; wait";
@@ -98,7 +99,7 @@ async fn a_stop_also_ends_processes_that_outlive_the_first_one() {
 #[actix_web::test]
 async fn another_user_can_access_only_its_own_files() {
     let dir = RuntimeDir::new();
-    // Give the directory the same access as `/run`; it was created for the current user only.
+    // The directory was created for the current user only. Give it the same permissions as `/run`.
     let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(dir.path(), permissions).unwrap();
     let runtime = runtime(dir.path());
@@ -135,15 +136,15 @@ async fn another_user_can_access_only_its_own_files() {
 /// The runtime reads the termination message file as root, but any user in the container may have replaced the file.
 #[actix_web::test]
 async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
-    let outside = tempfile::tempdir().unwrap();
-    std::fs::write(outside.path().join("termination-log"), "of the host").unwrap();
-    let link_outside = format!("rm -r dev && ln -s {} dev", outside.path().display());
-    let scripts = [
+    let host_dir = tempfile::tempdir().unwrap();
+    std::fs::write(host_dir.path().join("termination-log"), "of the host").unwrap();
+    let link_outside = format!("rm -r dev && ln -s {} dev", host_dir.path().display());
+    let cases = [
         ("echo said >dev/termination-log", "said\n"),
         ("rm dev/termination-log && mkfifo dev/termination-log", ""),
         (link_outside.as_str(), ""),
     ];
-    for (script, message) in scripts {
+    for (script, message) in cases {
         let dir = RuntimeDir::new();
         let runtime = runtime(dir.path());
         let sandbox_id = runtime.start_sandbox(&sandbox("u1")).await.unwrap().id;
@@ -155,18 +156,19 @@ async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
     }
 }
 
-/// Mounts are symbolic links. The runtime must not follow a container's own link out of the volume.
+/// The process runtime implements mounts as symbolic links, so it must follow those. But it must not follow a link that
+/// a container created and that points out of the volume.
 #[actix_web::test]
-async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
-    let outside = tempfile::tempdir().unwrap();
-    let secret = outside.path().join("secret");
+async fn a_termination_message_is_read_from_a_volume_but_never_from_a_host_file() {
+    let host_dir = tempfile::tempdir().unwrap();
+    let secret = host_dir.path().join("secret");
     std::fs::write(&secret, "of the host").unwrap();
     let link_outside = format!("rm shared/msg && ln -s {} shared/msg", secret.display());
-    let scripts = [
+    let cases = [
         ("echo said >shared/msg", "said\n"),
         (link_outside.as_str(), ""),
     ];
-    for (script, message) in scripts {
+    for (script, message) in cases {
         let dir = RuntimeDir::new();
         let runtime = runtime(dir.path());
         let volume = Volume {
@@ -186,27 +188,31 @@ async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
     }
 }
 
+/// The keeper is the parent process of the containers. If the keeper is killed, the runtime starts a new keeper.
 #[actix_web::test]
 async fn a_process_survives_its_keeper_and_the_next_keeper_ends_with_its_last_process() {
     let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
-    let start = async |uid: &str| {
+    let start_container_and_get_keeper = async |uid: &str| {
         let spec = container(uid, "any.0", "echo $PPID; exec sleep 3600");
         let id = runtime.start_container(&spec).await.unwrap().id;
         await_text(&runtime, &id, "\n").await;
-        let keeper = log(&runtime, &id, LogQuery::default()).await;
-        (id, keeper.trim().to_owned())
+        let keeper_pid = log(&runtime, &id, LogQuery::default()).await;
+        (id, keeper_pid.trim().to_owned())
     };
-    let (orphan, killed) = start("orphan").await;
-    let pid = Pid::from_raw(killed.parse().unwrap()).unwrap();
+    let (orphan_id, old_keeper_pid) = start_container_and_get_keeper("orphan").await;
+    let pid = Pid::from_raw(old_keeper_pid.parse().unwrap()).unwrap();
     kill_process(pid, Signal::KILL).unwrap();
-    wait_until_gone(&killed).await;
-    let (kept, keeper) = start("kept").await;
+    wait_until_gone(&old_keeper_pid).await;
+    let (second_id, keeper_pid) = start_container_and_get_keeper("kept").await;
     assert_eq!(runtime.usage().await.unwrap().len(), 2);
-    for (id, reason) in [(orphan, Some("ContainerStatusUnknown")), (kept, None)] {
+    for (id, reason) in [
+        (orphan_id, Some("ContainerStatusUnknown")),
+        (second_id, None),
+    ] {
         runtime.stop_container(&id, TIMEOUT).await.unwrap();
         assert_eq!(wait_for_exit(&runtime, &id).await.reason.as_deref(), reason);
         runtime.remove_container(&id).await.unwrap();
     }
-    wait_until_gone(&keeper).await;
+    wait_until_gone(&keeper_pid).await;
 }

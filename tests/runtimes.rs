@@ -2,8 +2,9 @@
 //! engine and with Kagero's own containers, which need root. A runtime must refuse features that it does not support,
 //! and the check verifies that refusal.
 //!
-//! Files are below `$CONTAINER_SANDBOX_MOUNT_POINT` for plain processes, and below `/` in containers, where the
-//! variable is not set. Features of a single runtime are tested in `process_runtime` and `docker_runtime`.
+//! Scripts find their mounts below `$CONTAINER_SANDBOX_MOUNT_POINT`. Only the process runtime sets this variable, so in
+//! real containers the same paths start at `/`. Features of a single runtime are tested in `process_runtime` and
+//! `docker_runtime`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -24,7 +25,7 @@ use kagero::agent::{
 use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, StartError};
 use tokio::time::Instant;
 
-use node::{RuntimeKind, Node};
+use node::{Node, RuntimeKind};
 use pods::{TIMEOUT, await_text, find_container, log, log_bytes, mount, pod, wait_for_exit};
 
 /// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
@@ -74,7 +75,7 @@ with_each_runtime! {
     a_log_has_all_lines_in_order
     following_a_log_ends_with_the_container
     a_log_keeps_long_lines_and_binary_bytes
-    a_container_may_end_by_itself_before_it_is_killed
+    a_container_is_killed_only_after_its_grace_period
     every_operation_is_idempotent
     volumes_have_their_files_and_are_shared
     a_read_only_mount_cannot_be_written
@@ -83,7 +84,7 @@ with_each_runtime! {
     a_command_that_does_not_exist_is_reported
     a_pod_has_its_own_name_address_and_host_ports
     a_pod_shares_the_namespaces_it_asks_for
-    a_new_agent_finds_what_an_earlier_one_started
+    a_new_agent_finds_the_containers_of_an_earlier_agent
     a_container_above_its_memory_limit_is_killed
 }
 
@@ -91,12 +92,24 @@ with_each_runtime! {
 async fn ordinary_pods_run_with_another_oci_runtime() {
     node::on_new_node(RuntimeKind::Runc, a_container_ends_with_its_exit_code).await;
     node::on_new_node(RuntimeKind::Runc, volumes_have_their_files_and_are_shared).await;
-    node::on_new_node(RuntimeKind::Runc, a_pod_has_its_own_name_address_and_host_ports).await;
-    node::on_new_node(RuntimeKind::Runc, a_new_agent_finds_what_an_earlier_one_started).await;
+    node::on_new_node(
+        RuntimeKind::Runc,
+        a_pod_has_its_own_name_address_and_host_ports,
+    )
+    .await;
+    node::on_new_node(
+        RuntimeKind::Runc,
+        a_new_agent_finds_the_containers_of_an_earlier_agent,
+    )
+    .await;
 }
 
-/// Starts the pod's sandbox. Returns a container for it that runs a shell script.
-async fn in_pod(runtime: &dyn ContainerRuntime, node: &Node, script: &str) -> ContainerSpec {
+/// Starts the pod's sandbox. Returns the spec of a container that runs a shell script in that sandbox.
+async fn container_in_pod(
+    runtime: &dyn ContainerRuntime,
+    node: &Node,
+    script: &str,
+) -> ContainerSpec {
     let sandbox = runtime.start_sandbox(&pods::sandbox(&node.uid)).await;
     pods::container(&node.uid, &sandbox.unwrap().id, script)
 }
@@ -112,7 +125,7 @@ async fn start(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> String {
     runtime.start_container(spec).await.unwrap().id
 }
 
-/// Runs a container to its end.
+/// Runs a container until it exits; returns its exit status and its log.
 async fn run(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> (Exit, String) {
     let id = start(runtime, spec).await;
     let exit = wait_for_exit(runtime, &id).await;
@@ -128,7 +141,7 @@ async fn start_error(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> St
 }
 
 async fn a_container_ends_with_its_exit_code(runtime: &dyn ContainerRuntime, node: &Node) {
-    let spec = in_pod(runtime, node, "exit 0").await;
+    let spec = container_in_pod(runtime, node, "exit 0").await;
     let exit = run(runtime, &spec).await.0;
     assert_eq!((exit.code, exit.reason), (0, None));
     let spec = next_attempt(spec, "exit 7");
@@ -143,7 +156,7 @@ async fn a_command_gets_its_environment_directory_and_arguments(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let mut spec = in_pod(
+    let mut spec = container_in_pod(
         runtime,
         node,
         "tr '\\0' '\\n' </proc/$$/environ | grep GREETING; pwd; echo \"$0|$1|$2\"",
@@ -162,7 +175,7 @@ async fn a_command_gets_its_environment_directory_and_arguments(
 }
 
 async fn a_missing_working_directory_is_created(runtime: &dyn ContainerRuntime, node: &Node) {
-    let mut spec = in_pod(runtime, node, "pwd").await;
+    let mut spec = container_in_pod(runtime, node, "pwd").await;
     spec.working_dir = Some("/made/for/it".to_owned());
     if node.kind == RuntimeKind::Process {
         let expected = "workingDir /made/for/it is no directory of this host, and the process runtime creates none";
@@ -173,12 +186,12 @@ async fn a_missing_working_directory_is_created(runtime: &dyn ContainerRuntime, 
 }
 
 async fn a_log_has_all_lines_in_order(runtime: &dyn ContainerRuntime, node: &Node) {
-    let before = Timestamp::from_second(0).unwrap();
-    let spec = in_pod(runtime, node, "for i in 1 2 3 4 5; do echo $i; done").await;
+    let long_ago = Timestamp::from_second(0).unwrap();
+    let spec = container_in_pod(runtime, node, "for i in 1 2 3 4 5; do echo $i; done").await;
     let id = start(runtime, &spec).await;
     wait_for_exit(runtime, &id).await;
     let all = LogQuery {
-        since: Some(before),
+        since: Some(long_ago),
         ..LogQuery::default()
     };
     assert_eq!(log(runtime, &id, all).await, "1\n2\n3\n4\n5\n");
@@ -189,21 +202,21 @@ async fn a_log_has_all_lines_in_order(runtime: &dyn ContainerRuntime, node: &Nod
         };
         assert_eq!(log(runtime, &id, tail).await, expected, "the last {lines}");
     }
-    let stamped = LogQuery {
+    let with_timestamps = LogQuery {
         timestamps: true,
         ..LogQuery::default()
     };
-    let stamped = log(runtime, &id, stamped).await;
-    let lines = stamped.lines().map(|line| line.split_once(' ').unwrap());
+    let text = log(runtime, &id, with_timestamps).await;
+    let lines = text.lines().map(|line| line.split_once(' ').unwrap());
     let (times, texts): (Vec<&str>, Vec<&str>) = lines.unzip();
     assert_eq!(texts, ["1", "2", "3", "4", "5"]);
     let times: Vec<Timestamp> = times.iter().map(|time| time.parse().unwrap()).collect();
-    assert!(times.is_sorted() && times[0] > before, "{times:?}");
+    assert!(times.is_sorted() && times[0] > long_ago, "{times:?}");
 }
 
 async fn following_a_log_ends_with_the_container(runtime: &dyn ContainerRuntime, node: &Node) {
     let script = "trap 'echo last >&2; exit 0' TERM; echo first; sleep 1000 & wait";
-    let id = start(runtime, &in_pod(runtime, node, script).await).await;
+    let id = start(runtime, &container_in_pod(runtime, node, script).await).await;
     let follow = LogQuery {
         follow: true,
         ..LogQuery::default()
@@ -218,21 +231,21 @@ async fn following_a_log_ends_with_the_container(runtime: &dyn ContainerRuntime,
 
 async fn a_log_keeps_long_lines_and_binary_bytes(runtime: &dyn ContainerRuntime, node: &Node) {
     let script = "head -c 100000 /dev/zero | tr '\\0' x; echo; printf 'a\\377\\000b\\nunfinished'";
-    let id = start(runtime, &in_pod(runtime, node, script).await).await;
+    let id = start(runtime, &container_in_pod(runtime, node, script).await).await;
     wait_for_exit(runtime, &id).await;
     let text = log_bytes(runtime, &id, &LogQuery::default()).await;
-    let (long, rest) = text.split_at(100_000);
-    assert!(long.iter().all(|byte| *byte == b'x'));
+    let (long_line, rest) = text.split_at(100_000);
+    assert!(long_line.iter().all(|byte| *byte == b'x'));
     // Docker stores logs as JSON, which can contain only valid Unicode.
-    let byte = if node.kind.is_docker() {
+    let logged_byte = if node.kind.is_docker() {
         "\u{fffd}".as_bytes()
     } else {
         b"\xff"
     };
-    assert_eq!(rest, [b"\na", byte, b"\0b\nunfinished"].concat());
+    assert_eq!(rest, [b"\na", logged_byte, b"\0b\nunfinished"].concat());
 }
 
-/// `shareProcessNamespace`, `hostIPC` and `setHostnameAsFQDN`.
+/// Checks `shareProcessNamespace`, `hostIPC` and `setHostnameAsFQDN`.
 async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime, node: &Node) {
     let mut sandbox = pods::sandbox(&node.uid);
     (sandbox.share_processes, sandbox.host_ipc) = (true, true);
@@ -245,9 +258,9 @@ async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime,
         ..pods::container(&node.uid, &sandbox, script)
     };
     // The brackets in the pattern make `grep` match only the other container's command line, not its own.
-    let (first, rest) = node.uid.split_at(1);
+    let (first_char, rest) = node.uid.split_at(1);
     let search = format!(
-        "until grep -q 'of[-][{first}]{rest}' /proc/[0-9]*/cmdline 2>/dev/null; do sleep 0.1; done; readlink /proc/self/ns/ipc; hostname"
+        "until grep -q 'of[-][{first_char}]{rest}' /proc/[0-9]*/cmdline 2>/dev/null; do sleep 0.1; done; readlink /proc/self/ns/ipc; hostname"
     );
     let searcher = start(runtime, &container("looks", &search)).await;
     let target = format!("sh -c 'sleep 1000; true' of-{}", node.uid);
@@ -262,13 +275,13 @@ async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime,
     }
 }
 
-async fn a_container_may_end_by_itself_before_it_is_killed(
+async fn a_container_is_killed_only_after_its_grace_period(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
     const GRACE: Duration = Duration::from_secs(1);
-    let graceful = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
-    let spec = in_pod(runtime, node, graceful).await;
+    let exits_on_term = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
+    let spec = container_in_pod(runtime, node, exits_on_term).await;
     let id = start(runtime, &spec).await;
     await_text(runtime, &id, "ready").await;
     runtime.stop_container(&id, TIMEOUT).await.unwrap();
@@ -301,7 +314,7 @@ async fn every_operation_is_idempotent(runtime: &dyn ContainerRuntime, node: &No
             .await
             .unwrap();
     }
-    let spec = in_pod(runtime, node, "exec sleep 1000").await;
+    let spec = container_in_pod(runtime, node, "exec sleep 1000").await;
     let id = start(runtime, &spec).await;
     for _ in 0..2 {
         runtime.stop_container(&id, Duration::ZERO).await.unwrap();
@@ -350,7 +363,7 @@ async fn volumes_have_their_files_and_are_shared(runtime: &dyn ContainerRuntime,
         .unwrap();
     let script = "root=$CONTAINER_SANDBOX_MOUNT_POINT; cd $root/etc/conf; cat key below/script; stat -c %a key below/script; \
                   mkdir $root/shared/sub; echo hello >$root/shared/sub/word";
-    let mut writer = in_pod(runtime, node, script).await;
+    let mut writer = container_in_pod(runtime, node, script).await;
     writer.mounts = vec![
         mount("files", "/etc/conf", ""),
         mount("shared", "/shared", ""),
@@ -378,7 +391,7 @@ async fn a_read_only_mount_cannot_be_written(runtime: &dyn ContainerRuntime, nod
         .write_volumes(&pod(&node.uid), &[volume])
         .await
         .unwrap();
-    let mut spec = in_pod(
+    let mut spec = container_in_pod(
         runtime,
         node,
         "exec 2>&1; echo x >/host/file || echo refused",
@@ -412,7 +425,7 @@ async fn a_group_member_writes_to_a_volume(runtime: &dyn ContainerRuntime, node:
         .write_volumes(&pod(&node.uid), &[volume])
         .await
         .unwrap();
-    let mut spec = in_pod(runtime, node, "echo x >/v/x && stat -c '%u %g' /v/x").await;
+    let mut spec = container_in_pod(runtime, node, "echo x >/v/x && stat -c '%u %g' /v/x").await;
     spec.mounts.push(mount("v", "/v", ""));
     spec.user = Some("1000:1000".to_owned());
     spec.groups = vec![2_000];
@@ -430,7 +443,7 @@ async fn the_termination_message_is_a_file_or_the_end_of_the_log(
 ) {
     let script =
         "echo no disk >$CONTAINER_SANDBOX_MOUNT_POINT/dev/termination-log; echo log; exit 3";
-    let mut spec = in_pod(runtime, node, script).await;
+    let mut spec = container_in_pod(runtime, node, script).await;
     spec.message_from_log = true;
     assert_eq!(run(runtime, &spec).await.0.message, "no disk\n");
     let spec = next_attempt(spec, "echo no database; exit 4");
@@ -440,7 +453,7 @@ async fn the_termination_message_is_a_file_or_the_end_of_the_log(
 }
 
 async fn a_command_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime, node: &Node) {
-    let mut spec = in_pod(runtime, node, "").await;
+    let mut spec = container_in_pod(runtime, node, "").await;
     spec.command = vec!["/does/not/exist".to_owned()];
     match runtime.start_container(&spec).await {
         Err(StartError::Command(text)) => assert!(text.contains("/does/not/exist"), "{text}"),
@@ -484,15 +497,18 @@ async fn a_pod_has_its_own_name_address_and_host_ports(
     assert_eq!(text, format!("hosty\n{}\n", first.ips[0]));
 }
 
-async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime, node: &Node) {
-    let graceful = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
-    let (sandbox, running, exited) = node.in_earlier_agent(async |earlier| {
-        let spec = in_pod(earlier, node, graceful).await;
-        let running = start(earlier, &spec).await;
-        await_text(earlier, &running, "ready").await;
-        let exited = start(earlier, &next_attempt(spec.clone(), "exit 3")).await;
-        wait_for_exit(earlier, &exited).await;
-        (spec.sandbox_id, running, exited)
+async fn a_new_agent_finds_the_containers_of_an_earlier_agent(
+    _: &dyn ContainerRuntime,
+    node: &Node,
+) {
+    let exits_on_term = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
+    let (sandbox, running_id, exited_id) = node.in_earlier_agent(async |earlier_runtime| {
+        let spec = container_in_pod(earlier_runtime, node, exits_on_term).await;
+        let running_id = start(earlier_runtime, &spec).await;
+        await_text(earlier_runtime, &running_id, "ready").await;
+        let exited_id = start(earlier_runtime, &next_attempt(spec.clone(), "exit 3")).await;
+        wait_for_exit(earlier_runtime, &exited_id).await;
+        (spec.sandbox_id, running_id, exited_id)
     });
     let runtime = &*node.open().await;
     let sandboxes = runtime.list().await.unwrap().sandboxes;
@@ -501,8 +517,8 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
         (&sandboxes[0].pod, sandboxes[0].grace_seconds),
         (&pod(&node.uid), 5)
     );
-    assert_eq!(wait_for_exit(runtime, &exited).await.code, 3);
-    let record = find_container(runtime, &running).await;
+    assert_eq!(wait_for_exit(runtime, &exited_id).await.code, 3);
+    let record = find_container(runtime, &running_id).await;
     assert!(
         matches!(record.state, ContainerState::Running { .. }),
         "{record:?}"
@@ -510,21 +526,22 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
     assert_eq!((record.sandbox_id, &*record.spec_hash), (sandbox, "hash"));
     let usage = runtime.usage().await.unwrap();
     assert!(usage[0].containers["c"].memory_bytes > 0, "{usage:?}");
-    let mut changed = runtime.changed();
-    runtime.stop_container(&running, TIMEOUT).await.unwrap();
-    let notification = tokio::time::timeout(TIMEOUT, changed.changed()).await;
+    let mut changes = runtime.changed();
+    runtime.stop_container(&running_id, TIMEOUT).await.unwrap();
+    let notification = tokio::time::timeout(TIMEOUT, changes.changed()).await;
     notification.expect("the exit is signalled").unwrap();
-    let exit = wait_for_exit(runtime, &running).await;
+    let exit = wait_for_exit(runtime, &running_id).await;
     assert_eq!((exit.code, exit.reason), (7, None));
 }
 
 async fn a_container_above_its_memory_limit_is_killed(runtime: &dyn ContainerRuntime, node: &Node) {
-    // An endless line, which `tail` must keep in memory.
-    let mut spec = in_pod(runtime, node, "exec tail /dev/zero").await;
+    // `/dev/zero` is one endless line, which `tail` must keep in memory.
+    let mut spec = container_in_pod(runtime, node, "exec tail /dev/zero").await;
     spec.limits.memory_bytes = Some(32 << 20);
     spec.limits.cpu_quota_us = Some(50_000);
     let mut exit = run(runtime, &spec).await.0;
-    // Docker 20.10 sometimes reports such an exit without its reason. Kagero can only pass on Docker's report.
+    // Docker 20.10 sometimes reports such an exit without its reason. Kagero can only pass on Docker's report, so try
+    // again.
     while exit.reason.is_none() && runtime.name() == "docker" && spec.attempt < 2 {
         spec.attempt += 1;
         exit = run(runtime, &spec).await.0;

@@ -1,8 +1,8 @@
 //! After many objects are created and deleted at once, their memory must return to the operating system.
 //!
-//! This test uses the shipped allocator, mimalloc. The system's allocator would return nothing here, because
-//! long-lived objects are at the end of its heap. The test's limit is generous, because mimalloc returns free memory
-//! only after a delay.
+//! These tests use mimalloc, the allocator of the released program. The system's allocator would return nothing here,
+//! because long-lived objects are at the end of its heap. The first test's limit is generous, because mimalloc returns
+//! free memory only after a delay.
 #![cfg(target_os = "linux")]
 
 mod churn;
@@ -17,28 +17,28 @@ use kagero::env::allocator::release_memory;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Number of objects in the burst: ten times the number of permanent objects.
-const BURST: u64 = 50_000;
+const BURST_OBJECTS: u64 = 50_000;
 
 /// Size of each object in bytes.
-const BURST_BYTES: usize = 2_000;
+const OBJECT_BYTES: usize = 2_000;
 
 #[test]
-fn a_burst_gives_its_memory_back() {
+fn a_busy_store_returns_the_memory_of_a_burst() {
     let mut churn = Churn::new();
     let key = |n| format!("pods/default/burst-{n}");
     let before = resident_bytes();
-    for n in 0..BURST {
-        churn.put(key(n), BURST_BYTES);
+    for n in 0..BURST_OBJECTS {
+        churn.put(key(n), OBJECT_BYTES);
     }
     let peak = resident_bytes();
-    for n in 0..BURST {
+    for n in 0..BURST_OBJECTS {
         churn.delete(key(n));
     }
     churn.run_cycles(WARM_UP_CYCLES);
     let after = resident_bytes();
-    println!("a burst of {BURST} objects: {before} → {peak} → {after} bytes resident");
+    println!("a burst of {BURST_OBJECTS} objects: {before} → {peak} → {after} bytes resident");
     assert!(
-        peak > before + BURST * BURST_BYTES as u64 / 2,
+        peak > before + BURST_OBJECTS * OBJECT_BYTES as u64 / 2,
         "the burst used too little memory"
     );
     assert!(
@@ -47,7 +47,7 @@ fn a_burst_gives_its_memory_back() {
     );
 }
 
-/// After the burst the store is idle, so the allocator alone would keep its free memory.
+/// After the burst the store is idle, so the allocator would keep its free memory unless `release_memory` is called.
 #[test]
 #[expect(
     clippy::disallowed_methods,
@@ -58,16 +58,16 @@ fn an_idle_node_returns_the_memory_of_a_burst() {
     release_memory();
     let before = resident_bytes();
     let key = |n| format!("pods/default/burst-{n}");
-    for n in 0..BURST {
-        churn.put(key(n), BURST_BYTES);
+    for n in 0..BURST_OBJECTS {
+        churn.put(key(n), OBJECT_BYTES);
     }
     let peak = resident_bytes();
-    for n in 0..BURST {
+    for n in 0..BURST_OBJECTS {
         churn.delete(key(n));
     }
     let after_delete = resident_bytes();
     release_memory();
-    // mimalloc returns a page one second after it became free, at the next opportunity.
+    // mimalloc returns a page only when it is called again after the page has been free for one second.
     sleep(Duration::from_millis(1_100));
     release_memory();
     let after = resident_bytes();

@@ -1,7 +1,8 @@
-//! Deletions must free memory: after a million cycles of put and delete, the process is as large as before.
+//! Deletions must free memory: after a million cycles of put and delete, the process uses as much memory as before.
 //!
-//! This test uses the system's allocator, because its results vary by only 1 %. The shipped allocator, mimalloc, keeps
-//! or returns about 8 MB, depending on timing. `store_burst.rs` tests that memory returns to the operating system.
+//! This test uses the system's allocator, because its results vary by only 1 %. The allocator of the released program,
+//! mimalloc, keeps or returns about 8 MB, depending on timing. `store_burst.rs` tests that memory returns to the
+//! operating system.
 #![cfg(target_os = "linux")]
 
 mod churn;
@@ -13,7 +14,7 @@ use kagero::store::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX, OUTCOMES_REMEMBERED_M
 const CYCLES: u64 = 1_000_000;
 
 #[test]
-fn a_million_cycles_end_with_the_memory_they_began_with() {
+fn memory_does_not_grow_during_a_million_cycles() {
     let mut churn = Churn::new();
     let value_bytes = churn.store.view().value_bytes();
     let before = resident_bytes();

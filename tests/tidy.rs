@@ -15,7 +15,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use source::{Source, body_or_end, closing};
+use source::{Source, after_closing_brace, next_brace_or_semicolon};
 
 /// Texts of the form `file:line: rule`.
 type Violations = Vec<String>;
@@ -36,7 +36,7 @@ const ROOMS: [&[&str]; 9] = [
 const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
 /// The folders and files of `actors`, in order: each may import only from those before it. The other files of `actors`
 /// assemble these parts and may import all of them.
-const ACTORS: [&str; 11] = [
+const ACTOR_MODULES: [&str; 11] = [
     "protocol",
     "epoch",
     "metrics",
@@ -51,7 +51,7 @@ const ACTORS: [&str; 11] = [
 ];
 const PURE_ROOMS: [&str; 6] = ["raft", "store", "resource", "schedule", "control", "agent"];
 /// Words that make code impure: waiting, threads, clocks, random numbers, files and the environment.
-const IMPURE: [&str; 16] = [
+const IMPURE_WORDS: [&str; 16] = [
     "async",
     ".await",
     "tokio",
@@ -72,18 +72,19 @@ const IMPURE: [&str; 16] = [
 /// A module that the tests of several crates use, and that is therefore always compiled.
 const TEST_WORLD: &str = "src/control/world";
 const FILE_LINES_MAX: usize = 600;
-/// The only file that may be longer.
+/// The only file that may be longer, and its limit.
 const RAFT_NODE: (&str, usize) = ("src/raft/node.rs", 1_000);
 const FUNCTION_LINES_MAX: usize = 70;
 /// Markers of unfinished code. Each is split in two, so that this file does not break its own rule.
-const UNFINISHED: [&str; 5] = [
+const UNFINISHED_MARKERS: [&str; 5] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
     concat!("XX", "X"),
     concat!("to", "do!"),
     concat!("unimple", "mented!"),
 ];
-const UNORDERED: [&str; 2] = [concat!("Hash", "Map"), concat!("Hash", "Set")];
+/// Collections with a random order. These names and the simulator's name below are split for the same reason.
+const UNORDERED_TYPES: [&str; 2] = [concat!("Hash", "Map"), concat!("Hash", "Set")];
 const SIMULATOR: &str = concat!("tur", "moil");
 /// Allowed names at the top level, beside those that begin with a dot.
 const TOP_LEVEL: [&str; 9] = [
@@ -98,25 +99,28 @@ const TOP_LEVEL: [&str; 9] = [
     "grafana",
 ];
 
+/// The room that contains a file; `None` outside of `src`.
 fn room(path: &str) -> Option<&str> {
     let inside = path.strip_prefix("src/")?;
     let room = inside.split('/').next()?;
     Some(room.strip_suffix(".rs").unwrap_or(room))
 }
 
+/// The index of the room's line in `ROOMS`.
 fn rank(room: &str) -> Option<usize> {
     ROOMS.iter().position(|line| line.contains(&room))
 }
 
-fn at(source: &Source, offset: usize, rule: &str) -> String {
+/// Formats a violation of `rule` at this byte offset.
+fn violation(source: &Source, offset: usize, rule: &str) -> String {
     format!("{}:{}: {rule}", source.path, source.line(offset))
 }
 
-/// The names that directly follow `crate::`, also in a group.
+/// The first segment of the path that starts at `from`. For a group such as `{a::b, c}`, returns `a` and `c`.
 fn imported_names(code: &str, from: usize) -> Vec<&str> {
     let rest = &code[from..];
     let names = if rest.starts_with('{') {
-        let group = &rest[1..closing(rest, 0).saturating_sub(1)];
+        let group = &rest[1..after_closing_brace(rest, 0).saturating_sub(1)];
         let mut depth = 0_i32;
         let is_separator = |c: char| {
             depth += i32::from(c == '{') - i32::from(c == '}');
@@ -151,7 +155,7 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
                 let rule = format!(
                     "`{importer}` may not import `{name}`: see the order of rooms in src/lib.rs"
                 );
-                violations.push(at(source, offset, &rule));
+                violations.push(violation(source, offset, &rule));
             }
         }
     }
@@ -164,7 +168,7 @@ fn actors_import_in_order(source: &Source) -> Violations {
     };
     let module = inside.trim_end_matches(".rs").trim_end_matches("/mod");
     let folder = module.split('/').next();
-    let Some(own_rank) = ACTORS.iter().position(|name| Some(*name) == folder) else {
+    let Some(own_rank) = ACTOR_MODULES.iter().position(|name| Some(*name) == folder) else {
         return Violations::new();
     };
     // Exactly this many `super::` lead from the file to `actors`.
@@ -178,17 +182,20 @@ fn actors_import_in_order(source: &Source) -> Violations {
             names.extend(imported.into_iter().map(|name| (offset, name)));
         }
     }
-    let later = names
-        .into_iter()
-        .filter(|(_, name)| ACTORS.iter().skip(own_rank + 1).any(|other| other == name));
+    let forbidden = names.into_iter().filter(|(_, name)| {
+        ACTOR_MODULES
+            .iter()
+            .skip(own_rank + 1)
+            .any(|other| other == name)
+    });
     let rule = |name| {
         format!(
-            "`{}` may not import `{name}`: see ACTORS in tests/tidy.rs",
-            ACTORS[own_rank]
+            "`{}` may not import `{name}`: see ACTOR_MODULES in tests/tidy.rs",
+            ACTOR_MODULES[own_rank]
         )
     };
-    later
-        .map(|(offset, name)| at(source, offset, &rule(name)))
+    forbidden
+        .map(|(offset, name)| violation(source, offset, &rule(name)))
         .collect()
 }
 
@@ -197,13 +204,13 @@ fn pure_rooms_are_pure(source: &Source) -> Violations {
     if !is_pure {
         return Violations::new();
     }
-    let found = IMPURE
+    let found = IMPURE_WORDS
         .iter()
         .flat_map(|word| source.words(word).map(move |offset| (word, offset)));
     found
         .filter(|(_, offset)| !source.in_test(*offset))
         .map(|(word, offset)| {
-            at(
+            violation(
                 source,
                 offset,
                 &format!("`{word}` in a pure room: take it as an argument"),
@@ -212,13 +219,13 @@ fn pure_rooms_are_pure(source: &Source) -> Violations {
         .collect()
 }
 
-fn files_open_with_their_purpose(source: &Source) -> Violations {
+fn files_begin_with_their_purpose(source: &Source) -> Violations {
     let has_purpose = source.text.starts_with("//! ");
     let rule = "the file does not begin with `//!`: say what it does and why it exists";
     if has_purpose {
         Violations::new()
     } else {
-        vec![at(source, 0, rule)]
+        vec![violation(source, 0, rule)]
     }
 }
 
@@ -232,7 +239,7 @@ fn files_are_short(source: &Source) -> Violations {
     let lines = source.text.lines().count();
     let rule = format!("the file has {lines} lines, more than {lines_max}");
     if lines > lines_max {
-        vec![at(source, 0, &rule)]
+        vec![violation(source, 0, &rule)]
     } else {
         Violations::new()
     }
@@ -245,13 +252,14 @@ fn functions_are_short(source: &Source) -> Violations {
         if !name.starts_with(|c: char| c.is_alphabetic() || c == '_') {
             continue; // the type of a function pointer
         }
-        let Some((open, b'{')) = body_or_end(&source.code, offset) else {
+        let Some((open, b'{')) = next_brace_or_semicolon(&source.code, offset) else {
             continue; // a trait's method without a body
         };
-        let lines = source.line(closing(&source.code, open) - 1) - source.line(offset) + 1;
+        let lines =
+            source.line(after_closing_brace(&source.code, open) - 1) - source.line(offset) + 1;
         if lines > FUNCTION_LINES_MAX {
             let rule = format!("the function has {lines} lines, more than {FUNCTION_LINES_MAX}");
-            violations.push(at(source, offset, &rule));
+            violations.push(violation(source, offset, &rule));
         }
     }
     violations
@@ -262,7 +270,7 @@ fn nothing_unwraps(source: &Source) -> Violations {
     let found = source.words(".unwrap()").filter(is_production);
     found
         .map(|offset| {
-            at(
+            violation(
                 source,
                 offset,
                 "`.unwrap()` outside tests: `expect` why it cannot fail",
@@ -272,12 +280,12 @@ fn nothing_unwraps(source: &Source) -> Violations {
 }
 
 fn nothing_is_unfinished(source: &Source) -> Violations {
-    let found = UNFINISHED
+    let found = UNFINISHED_MARKERS
         .iter()
         .flat_map(|word| source.text.match_indices(word));
     found
         .map(|(offset, word)| {
-            at(
+            violation(
                 source,
                 offset,
                 &format!("`{word}`: finish it, or open an issue"),
@@ -287,19 +295,19 @@ fn nothing_is_unfinished(source: &Source) -> Violations {
 }
 
 fn maps_are_ordered(source: &Source) -> Violations {
-    let found = UNORDERED.iter().flat_map(|word| source.words(word));
+    let found = UNORDERED_TYPES.iter().flat_map(|word| source.words(word));
     found
-        .map(|offset| at(source, offset, "a map of random order: BTreeMap, BTreeSet"))
+        .map(|offset| violation(source, offset, "a map of random order: BTreeMap, BTreeSet"))
         .collect()
 }
 
-fn production_knows_no_simulator(source: &Source) -> Violations {
+fn src_does_not_name_the_simulator(source: &Source) -> Violations {
     if !source.path.starts_with("src/") {
         return Violations::new();
     }
     let found = source.text.match_indices(SIMULATOR);
     found
-        .map(|(offset, word)| at(source, offset, &format!("production code names {word}")))
+        .map(|(offset, word)| violation(source, offset, &format!("production code names {word}")))
         .collect()
 }
 
@@ -309,13 +317,13 @@ const RULES: [Rule; 10] = [
     imports_follow_the_rooms,
     actors_import_in_order,
     pure_rooms_are_pure,
-    files_open_with_their_purpose,
+    files_begin_with_their_purpose,
     files_are_short,
     functions_are_short,
     nothing_unwraps,
     nothing_is_unfinished,
     maps_are_ordered,
-    production_knows_no_simulator,
+    src_does_not_name_the_simulator,
 ];
 
 /// Adds every Rust file below a directory, in order.
@@ -343,20 +351,23 @@ fn sources() -> Vec<Source> {
         .iter()
         .map(|path| (path, fs::read_to_string(path).unwrap()))
         .collect();
-    let read = |is_test: &dyn Fn(&str) -> bool| -> Vec<Source> {
+    // The files are parsed twice. The first pass finds the modules that are declared under `#[cfg(test)]`.
+    let parse_all = |is_test: &dyn Fn(&str) -> bool| -> Vec<Source> {
         let source = |(path, text): &(&String, String)| Source::new(path, text, is_test(path));
         texts.iter().map(source).collect()
     };
-    let modules: BTreeSet<_> = read(&|_| false)
+    let test_modules: BTreeSet<_> = parse_all(&|_| false)
         .iter()
         .flat_map(Source::test_modules)
         .collect();
-    read(&|path| {
+    parse_all(&|path| {
         let stem = path.strip_suffix(".rs").unwrap_or(path);
         let ancestors = Path::new(stem).ancestors().filter_map(Path::to_str);
         stem.ends_with("_tests")
             || stem == TEST_WORLD
-            || ancestors.into_iter().any(|path| modules.contains(path))
+            || ancestors
+                .into_iter()
+                .any(|path| test_modules.contains(path))
     })
 }
 
@@ -371,7 +382,7 @@ fn every_file_follows_the_rules() {
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
-fn misplaced(files: &str) -> BTreeSet<&str> {
+fn misplaced_names(files: &str) -> BTreeSet<&str> {
     let top = files
         .lines()
         .map(|path| path.split('/').next().unwrap_or(path));
@@ -389,13 +400,13 @@ fn the_top_level_is_tidy() {
     );
     let files = String::from_utf8(listed.stdout).unwrap();
     assert!(files.lines().any(|path| path == "Cargo.toml"));
-    let misplaced = misplaced(&files);
+    let misplaced = misplaced_names(&files);
     assert!(
         misplaced.is_empty(),
         "not allowed at the top level: {misplaced:?}"
     );
     assert_eq!(
-        self::misplaced("notes.md\nsrc/a.rs\n.ci/run\n"),
+        misplaced_names("notes.md\nsrc/a.rs\n.ci/run\n"),
         BTreeSet::from(["notes.md"])
     );
 }
@@ -504,7 +515,7 @@ fn impurity_is_found() {
 fn missing_purpose_and_excess_length_are_found() {
     let path = "src/raft/node.rs";
     assert_rule(
-        files_open_with_their_purpose,
+        files_begin_with_their_purpose,
         path,
         "use a;\n//! late\n",
         "//! What.\n",
@@ -533,24 +544,34 @@ fn missing_purpose_and_excess_length_are_found() {
 #[test]
 fn forbidden_words_are_found() {
     let path = "src/env/tcp.rs";
-    let tested = "#[test]\n#[cfg(test)]\nfn t() { x.unwrap(); }";
-    assert_rule(nothing_unwraps, path, "fn f() { x.unwrap(); }", tested);
-    let word = UNFINISHED[0];
+    let in_test_code = "#[test]\n#[cfg(test)]\nfn t() { x.unwrap(); }";
+    assert_rule(
+        nothing_unwraps,
+        path,
+        "fn f() { x.unwrap(); }",
+        in_test_code,
+    );
+    let word = UNFINISHED_MARKERS[0];
     assert_rule(
         nothing_is_unfinished,
         path,
         &format!("// {word} later"),
         "// done",
     );
-    let panics = format!("fn f() {{ {}() }}", UNFINISHED[4]);
+    let panics = format!("fn f() {{ {}() }}", UNFINISHED_MARKERS[4]);
     assert_rule(nothing_is_unfinished, path, &panics, "fn f() {}");
-    let random = format!("use std::collections::{};", UNORDERED[0]);
+    let hash_import = format!("use std::collections::{};", UNORDERED_TYPES[0]);
     assert_rule(
         maps_are_ordered,
         path,
-        &random,
+        &hash_import,
         "use std::collections::BTreeMap;",
     );
-    let named = format!("use {SIMULATOR}::net;");
-    assert_rule(production_knows_no_simulator, path, &named, "use std::net;");
+    let simulator_import = format!("use {SIMULATOR}::net;");
+    assert_rule(
+        src_does_not_name_the_simulator,
+        path,
+        &simulator_import,
+        "use std::net;",
+    );
 }

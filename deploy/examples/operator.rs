@@ -45,7 +45,10 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
     }));
     let deployments: Api<Deployment> = Api::namespaced(client.as_ref().clone(), &namespace);
     let apply_params = PatchParams::apply(FIELD_MANAGER).force();
-    let deployment_status = deployments.patch(&name, &apply_params, &desired).await?.status;
+    let deployment_status = deployments
+        .patch(&name, &apply_params, &desired)
+        .await?
+        .status;
     let ready = deployment_status
         .unwrap_or_default()
         .ready_replicas

@@ -33,7 +33,7 @@ use crate::measure::meter::{Meter, ProcessState};
 use crate::measure::trace::Trace;
 use crate::world::edges::{Bucket, CutLinks, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
-use crate::world::machine::{Machine, ContainerStop};
+use crate::world::machine::{ContainerStop, Machine};
 pub use crate::world::plan::Plan;
 use crate::world::quiet::QuietPeriod;
 
@@ -287,7 +287,10 @@ impl World {
     /// An API client for this node.
     pub fn client(&self, node: &str) -> Client {
         let network = self.inner.client_network.get_or_init(|| {
-            let (tcp, admin) = (Rc::new(self.network(CLIENT_HOST)), credentials::administrator());
+            let (tcp, admin) = (
+                Rc::new(self.network(CLIENT_HOST)),
+                credentials::administrator(),
+            );
             match self.plan().tls_workers {
                 Some(_) => credentials::user_network(tcp, &admin.user, &admin.groups),
                 None => tcp,
@@ -300,7 +303,11 @@ impl World {
     pub(crate) fn network(&self, host: &str) -> SimNetwork {
         let machine = self.inner.machines.get(host);
         let pause_switch = machine.map(|machine| machine.pause_switch().clone());
-        SimNetwork::new(host, self.cut_links().clone(), pause_switch.unwrap_or_default())
+        SimNetwork::new(
+            host,
+            self.cut_links().clone(),
+            pause_switch.unwrap_or_default(),
+        )
     }
 
     /// The links between hosts that are cut now.
@@ -484,7 +491,7 @@ impl World {
             let state = process.map(|process| (process, process.cluster_view.borrow()));
             let soft_state = state.as_ref().and_then(|(process, state)| {
                 let soft_state = &state.as_ref()?.soft_state;
-                Some((soft_state, process.metrics.indexes()))
+                Some((soft_state, process.metrics.commit_and_applied_index()))
             });
             trace.set_columns(name, soft_state);
         }

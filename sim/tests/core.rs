@@ -28,7 +28,11 @@ fn all_seeds_pass_and_every_kind_of_fault_is_injected() {
         .filter(|(_, kind, _, count)| *kind == Kind::Fault && *count == 0)
         .map(|(_, _, description, _)| description)
         .collect();
-    assert_eq!(missing_faults, Vec::<&str>::new(), "these faults were never injected");
+    assert_eq!(
+        missing_faults,
+        Vec::<&str>::new(),
+        "these faults were never injected"
+    );
 }
 
 fn timeline(seed: u64) -> Vec<String> {

@@ -69,7 +69,10 @@ fn a_job_keeps_its_retries_in_a_storm_with_evictions() {
 
 #[test]
 fn budget_and_quota_hold_on_full_machines_in_a_storm() {
-    assert_trace_contains(&play_passing_seed("full_house", SEED), "seen: a relaxed budget");
+    assert_trace_contains(
+        &play_passing_seed("full_house", SEED),
+        "seen: a relaxed budget",
+    );
 }
 
 #[test]

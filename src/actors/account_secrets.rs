@@ -2,9 +2,9 @@
 //! the ServiceAccount named in the annotation `kubernetes.io/service-account.name`. Programs outside of the cluster,
 //! such as a CI system, log in with the token.
 //!
-//! The token is valid as long as its Secret exists. Tokens are signed with a key from the cluster's secret, which is
-//! not a Secret object but a value that all members share. Only the leader signs these tokens. When the cluster's
-//! secret is rotated, the leader signs new tokens.
+//! The token is valid as long as its Secret exists. Tokens are signed with a key derived from the *cluster secret*. The
+//! cluster secret is a value that all members share; it is not a Secret object. Only the leader signs these tokens.
+//! When the cluster secret is rotated, the leader signs new tokens.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +21,13 @@ use tokio::time::Instant;
 
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
-use super::replica::{News, Replica};
+use super::replica::{Replica, StateUpdate};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
 use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::account_token::{
-    ACCOUNT_NAME, Claims, SECONDS_MAX, TOKEN_SECRET, TokenParams,
+    ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
 };
 use crate::resource::cache::split_key;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
@@ -41,11 +41,11 @@ const SECRETS_PREFIX: &str = "secrets/";
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of Secrets that get a token in one batch. Signing one token takes a millisecond on the thread
 /// that Raft uses.
-const BATCH_SIZE_MAX: usize = 16;
+const TOKENS_PER_BATCH_MAX: usize = 16;
 
 /// What the task keeps about a token Secret, so that a Secret is parsed only when it changes or gets a token.
 struct TokenSecret {
-    /// The store key of its ServiceAccount.
+    /// The store key of the Secret's ServiceAccount.
     account: String,
     /// The fingerprint of the cluster secret that signed its token.
     signed_by: Option<String>,
@@ -54,12 +54,12 @@ struct TokenSecret {
 /// The token Secrets, by store key.
 type TokenSecrets = BTreeMap<String, TokenSecret>;
 
-/// Counts the bytes that were read since other tasks had a turn.
+/// Counts the work, in bytes read, that this task has done since it last yielded to other tasks.
 #[derive(Default)]
-struct BytesRead(usize);
+struct WorkCounter(usize);
 
-impl BytesRead {
-    /// Counts one record, and gives other tasks a turn after about a millisecond of work.
+impl WorkCounter {
+    /// Counts one record whose value has this many bytes. Yields to other tasks after about a millisecond of work.
     async fn add(&mut self, bytes: usize) {
         self.0 += RECORD_BYTES as usize + bytes;
         if self.0 >= LONG_BYTES_MIN {
@@ -72,7 +72,7 @@ impl BytesRead {
 /// The background task that writes the tokens into the Secrets.
 pub struct AccountSecrets {
     /// This node's copy of the cluster's state, and whether this node is the leader.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Signs the tokens.
     pub signer: Signer,
     /// Writes the tokens to the store.
@@ -86,25 +86,30 @@ pub struct AccountSecrets {
 impl AccountSecrets {
     /// Runs until the node stops.
     pub async fn run(self) {
-        let mut replica = Replica::new(self.known.clone());
-        // Most clusters have none.
+        let mut replica = Replica::new(self.cluster_view.clone());
+        // Most clusters have no token Secrets.
         let mut token_secrets = TokenSecrets::new();
         let mut next_check = Instant::now();
         loop {
             match tokio::time::timeout_at(next_check, replica.next()).await {
                 Ok(None) => return,
-                Ok(Some(news)) => {
-                    if !update_token_secrets(&news, &mut token_secrets).await {
+                Ok(Some(state_update)) => {
+                    if !update_token_secrets(&state_update, &mut token_secrets).await {
                         continue;
                     }
                 }
+                // The timeout means that the periodic check is due.
                 Err(_) => {}
             }
             next_check = Instant::now() + CHECK_INTERVAL;
-            let view = self.known.borrow().as_ref().and_then(|known| {
-                let leads = known.soft_state.leads;
-                (leads && !token_secrets.is_empty()).then(|| known.view.clone())
-            });
+            let view = self
+                .cluster_view
+                .borrow()
+                .as_ref()
+                .and_then(|cluster_view| {
+                    let leads = cluster_view.soft_state.leads;
+                    (leads && !token_secrets.is_empty()).then(|| cluster_view.view.clone())
+                });
             let Some(view) = view else { continue };
             let (keys, writes) = self.next_writes(&view, &token_secrets).await;
             if writes.is_empty() {
@@ -121,16 +126,18 @@ impl AccountSecrets {
         }
     }
 
-    /// The next batch of Secrets that have no token of the newest cluster secret: their keys, and their writes.
+    /// Signs tokens for the next batch of Secrets whose token is missing or was signed with an older cluster secret.
+    /// Returns the store keys of these Secrets and their writes, in the same order.
     async fn next_writes(
         &self,
         view: &View,
         token_secrets: &TokenSecrets,
     ) -> (Vec<String>, Vec<Request>) {
         let (mut keys, mut writes) = (Vec::new(), Vec::new());
-        let (fingerprint, mut read) = (self.signer.fingerprint(), BytesRead::default());
+        let (fingerprint, mut work) = (self.signer.fingerprint(), WorkCounter::default());
         for (key, secret) in token_secrets {
-            read.add(0).await;
+            // The Secret's value is not read here, so only the fixed cost of a record is counted.
+            work.add(0).await;
             if secret.signed_by == fingerprint || view.get(&secret.account).is_none() {
                 continue;
             }
@@ -138,10 +145,11 @@ impl AccountSecrets {
                 keys.push(key.clone());
                 writes.push(write);
             }
-            if writes.len() == BATCH_SIZE_MAX {
+            if writes.len() == TOKENS_PER_BATCH_MAX {
                 break;
             }
-            read.add(LONG_BYTES_MIN).await;
+            // Signing takes a millisecond, so always yield after it.
+            work.add(LONG_BYTES_MIN).await;
         }
         (keys, writes)
     }
@@ -157,10 +165,11 @@ impl AccountSecrets {
         let (_, object_key) = split_key(key)?;
         let now = self.clock.wall();
         let claims = claims(view, &object_key, &secret, now, &mut self.entropy.clone())?;
-        let token = self.signer.sign(vec![(String::new(), claims)])?;
+        // `sign` returns a map of named tokens. There is only one token here, so its name is empty.
+        let tokens = self.signer.sign(vec![(String::new(), claims)])?;
         let bytes = |text: &str| ByteString(text.as_bytes().to_vec());
         let data = json!({
-            "token": bytes(token.values().next()?),
+            "token": bytes(tokens.values().next()?),
             "ca.crt": bytes(&self.signer.authorities()?),
             "namespace": bytes(&object_key.namespace),
         });
@@ -180,11 +189,15 @@ fn claims(
     now: Timestamp,
     entropy: &mut Entropy,
 ) -> Option<Claims> {
-    let account = secret.metadata.annotations.as_ref()?.get(ACCOUNT_NAME)?;
+    let account = secret
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(ACCOUNT_NAME_ANNOTATION)?;
     let uid = secret.metadata.uid.clone()?;
     let params = TokenParams {
         audiences: Vec::new(),
-        seconds: SECONDS_MAX,
+        seconds: LIFETIME_SECONDS_MAX,
         bound: Some(("Secret".to_owned(), secret_key.name.clone(), uid)),
     };
     Claims::new(view, (&secret_key.namespace, account), params, now, entropy).ok()
@@ -198,19 +211,27 @@ fn signed_by(secret: &Secret) -> Option<String> {
 
 /// Parses a stored Secret; `None` if it is not a token Secret.
 fn token_secret(key: &str, record: &Record) -> Option<TokenSecret> {
-    memmem::find(&record.value, TOKEN_SECRET.as_bytes())?;
+    // A quick text search avoids parsing Secrets of other types.
+    memmem::find(&record.value, TOKEN_SECRET_TYPE.as_bytes())?;
     let secret: Secret = serde_json::from_slice(&record.value).ok()?;
-    let account = secret.metadata.annotations.as_ref()?.get(ACCOUNT_NAME)?;
+    let account = secret
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(ACCOUNT_NAME_ANNOTATION)?;
     let namespace = split_key(key)?.1.namespace;
-    (secret.type_.as_deref() == Some(TOKEN_SECRET)).then(|| TokenSecret {
+    (secret.type_.as_deref() == Some(TOKEN_SECRET_TYPE)).then(|| TokenSecret {
         account: format!("serviceaccounts/{namespace}/{account}"),
         signed_by: signed_by(&secret),
     })
 }
 
-/// Updates `token_secrets`. Returns whether any of them is new or has changed.
-async fn update_token_secrets(news: &News, token_secrets: &mut TokenSecrets) -> bool {
-    let changed: Vec<(&str, Option<&Record>)> = if let Some(changes) = news.changes() {
+/// Applies the replica's changes to `token_secrets`. Returns whether any token Secret is new or has changed.
+async fn update_token_secrets(
+    state_update: &StateUpdate,
+    token_secrets: &mut TokenSecrets,
+) -> bool {
+    let changed: Vec<(&str, Option<&Record>)> = if let Some(changes) = state_update.changes() {
         let changes = changes.range(SECRETS_PREFIX.to_owned()..);
         let changes = changes.take_while(|(key, _)| key.starts_with(SECRETS_PREFIX));
         changes
@@ -218,10 +239,10 @@ async fn update_token_secrets(news: &News, token_secrets: &mut TokenSecrets) -> 
             .collect()
     } else {
         token_secrets.clear();
-        let secrets = news.view.range(SECRETS_PREFIX);
+        let secrets = state_update.view.range(SECRETS_PREFIX);
         secrets.map(|(key, record)| (key, Some(record))).collect()
     };
-    let (mut has_changed, mut read) = (false, BytesRead::default());
+    let (mut has_changed, mut work) = (false, WorkCounter::default());
     for (key, record) in changed {
         if let Some(secret) = record.and_then(|record| token_secret(key, record)) {
             token_secrets.insert(key.to_owned(), secret);
@@ -229,7 +250,7 @@ async fn update_token_secrets(news: &News, token_secrets: &mut TokenSecrets) -> 
         } else {
             token_secrets.remove(key);
         }
-        read.add(record.map_or(0, |record| record.value.len()))
+        work.add(record.map_or(0, |record| record.value.len()))
             .await;
     }
     has_changed
@@ -243,7 +264,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::actors::testing::secured::{Secured, Writes};
+    use crate::actors::testing::secured::{TlsNetwork, WriteRecorder};
     use crate::actors::testing::store;
     use crate::env::clock::SystemClock;
     use crate::raft::{PeerId, Role};
@@ -252,20 +273,20 @@ mod tests {
     #[actix::test]
     async fn a_secret_gets_a_token_once_its_account_exists() {
         let mut state = Store::new();
-        let meta = json!({"name": "ci", "namespace": "default", "uid": "u1", "annotations": {ACCOUNT_NAME: "ci"}});
-        let secret = json!({"metadata": meta, "type": TOKEN_SECRET});
+        let meta = json!({"name": "ci", "namespace": "default", "uid": "u1", "annotations": {ACCOUNT_NAME_ANNOTATION: "ci"}});
+        let secret = json!({"metadata": meta, "type": TOKEN_SECRET_TYPE});
         let key = "secrets/default/ci";
         store::write(&mut state, key, Some(&secret.to_string()));
         let other = json!({"metadata": {"name": "x"}, "type": "Opaque"});
         store::write(&mut state, "secrets/default/x", Some(&other.to_string()));
         let published = |state: &Store| Some(store::published(state, PeerId(1), Role::Leader));
-        let (publish, known) = watch::channel(published(&state));
+        let (publisher, cluster_view) = watch::channel(published(&state));
         let (sender, mut writes) = mpsc::unbounded_channel();
-        let signer = Signer::new(Rc::new(Secured));
+        let signer = Signer::new(Rc::new(TlsNetwork));
         let task = AccountSecrets {
-            known,
+            cluster_view,
             signer: signer.clone(),
-            submit: Writes(sender).start().recipient(),
+            submit: WriteRecorder(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
         };
@@ -280,7 +301,7 @@ mod tests {
         let account = json!({"metadata": {"name": "ci", "uid": "u2"}});
         let account_key = "serviceaccounts/default/ci";
         store::write(&mut state, account_key, Some(&account.to_string()));
-        publish.send_replace(published(&state));
+        publisher.send_replace(published(&state));
         let write = writes.recv().await.unwrap();
         assert_eq!(write.name.as_deref(), Some("ci"));
         let Verb::Patch(_, patch) = write.verb else {
@@ -293,7 +314,7 @@ mod tests {
         let mut filled_secret = secret;
         filled_secret["data"] = patch["data"].clone();
         store::write(&mut state, key, Some(&filled_secret.to_string()));
-        publish.send_replace(published(&state));
+        publisher.send_replace(published(&state));
         while writes.try_recv().is_ok() {}
         tokio::time::sleep(3 * CHECK_INTERVAL).await;
         assert!(
@@ -305,14 +326,15 @@ mod tests {
     #[actix::test]
     async fn other_tasks_run_while_large_secrets_are_parsed() {
         let mut state = Store::new();
-        let annotations = json!({ACCOUNT_NAME: "ci", "padding": "x".repeat(LONG_BYTES_MIN)});
-        let secret = json!({"metadata": {"annotations": annotations}, "type": TOKEN_SECRET});
+        let annotations =
+            json!({ACCOUNT_NAME_ANNOTATION: "ci", "padding": "x".repeat(LONG_BYTES_MIN)});
+        let secret = json!({"metadata": {"annotations": annotations}, "type": TOKEN_SECRET_TYPE});
         store::write(&mut state, "secrets/default/ci", Some(&secret.to_string()));
-        let (_publish, known) =
+        let (_publisher, cluster_view) =
             watch::channel(Some(store::published(&state, PeerId(1), Role::Leader)));
-        let news = Replica::new(known).next().await.unwrap();
+        let state_update = Replica::new(cluster_view).next().await.unwrap();
         let mut token_secrets = TokenSecrets::new();
-        let update = update_token_secrets(&news, &mut token_secrets);
+        let update = update_token_secrets(&state_update, &mut token_secrets);
         assert_eq!(futures::FutureExt::now_or_never(update), None);
     }
 }

@@ -1,7 +1,7 @@
 //! The cluster's archive in an object store: snapshots of its state, node lists, and claims of its epochs.
 //!
-//! An *epoch* is one life of a cluster: each bootstrap, restore or recovery begins a new epoch. The archive at one URL
-//! holds all epochs of one cluster.
+//! An *epoch* is one generation of a cluster: each bootstrap, restore or recovery begins a new epoch. The archive at
+//! one URL holds all epochs of one cluster.
 //!
 //! A node *claims* an epoch before it begins the epoch or saves any data for it. To do so, the node creates an object
 //! that is named after the epoch. The object store lets only one node create that object. Claims are never removed. If
@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::env::objects::{OPEN, Objects, ObjectsError};
+use crate::env::objects::{OPERATION_OPEN, Objects, ObjectsError};
 use crate::raft::ClusterId;
 use crate::store::Store;
 
@@ -33,8 +33,8 @@ mod tests;
 mod volumes;
 
 pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
-pub use format::{Header, Name, Unreadable, decode, encode};
-pub use node_list::{Listed, NodeList, NodeListName, listed_nodes};
+pub use format::{Header, SnapshotName, Unreadable, decode, encode};
+pub use node_list::{ListedNode, NodeList, NodeListName, listed_nodes};
 
 /// The timeout for listing, claiming and deleting. These operations transfer only a few KB.
 const SMALL_OBJECT_TIMEOUT_MS: u64 = 20_000;
@@ -45,11 +45,11 @@ const SNAPSHOT_TIMEOUT_MS: u64 = 200_000;
 const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
-/// How many snapshots are kept of the current epoch, and how many of the previous epoch. The two older snapshots are
-/// fallbacks in case the newest snapshot is damaged.
+/// The number of snapshots that are kept of the current epoch. The same number is kept of the previous epoch. The older
+/// snapshots are fallbacks in case the newest snapshot is damaged.
 const SNAPSHOTS_KEPT: usize = 3;
 /// How many earlier epochs keep at least their newest snapshot, in case a restore was a mistake.
-const EPOCHS_KEPT: usize = 3;
+const EARLIER_EPOCHS_KEPT: usize = 3;
 
 /// Why an operation of the archive failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -113,7 +113,7 @@ pub struct FoundSnapshot {
     pub name: String,
     /// The snapshot's header.
     pub header: Header,
-    /// The state.
+    /// The cluster's state, as the snapshot holds it.
     pub store: Store,
     /// Newer snapshots that could not be read, each with its error.
     pub skipped: Vec<String>,
@@ -131,14 +131,14 @@ impl Archive {
         Self { objects }
     }
 
-    /// The store's URL, for messages.
+    /// The object store's URL, for messages.
     pub fn url(&self) -> &str {
         self.objects.url()
     }
 
     /// The fingerprint of the secret that encrypts new snapshots. `None` if snapshots are not encrypted.
-    pub fn sealed_with(&self) -> Option<String> {
-        self.objects.sealed_with()
+    pub fn encryption_fingerprint(&self) -> Option<String> {
+        self.objects.encryption_fingerprint()
     }
 
     /// All epochs that were ever claimed.
@@ -150,13 +150,13 @@ impl Archive {
     pub async fn claim_of(&self, epoch: u64) -> Result<Claim, ArchiveError> {
         let name = claim::name(epoch);
         let found = self.read_claim(&name).await?;
-        found.ok_or_else(|| self.damaged(&name, "it was just listed, and is gone"))
+        found.ok_or_else(|| self.damaged_error(&name, "it was just listed, and is gone"))
     }
 
     /// Claims an epoch, and returns the winning claim, which is `new_claim` or an earlier claim.
     ///
-    /// If the archive is empty, epoch 0 is claimed first. New clusters may begin with different epochs, but they all
-    /// compete for epoch 0, so only one of them can use the archive.
+    /// If the archive is empty, epoch 0 is claimed first. Two clusters that find the archive empty may want different
+    /// epochs. But both compete for epoch 0, so only one of them can use the archive.
     pub async fn claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
         if new_claim.epoch > 0 && self.claims().await?.latest.is_none() {
             let epoch = 0;
@@ -173,7 +173,8 @@ impl Archive {
     }
 
     /// Creates a claim, and reads it back to find out which node won. The read is needed if the response to the write
-    /// was lost. It usually also finds the winner if the store ignores the condition "create only if absent".
+    /// was lost. The read usually also finds the winner if the object store ignores the condition "create only if
+    /// absent".
     async fn create_claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
         let name = claim::name(new_claim.epoch);
         let created = self.objects.create(&name, vec![new_claim.encode()]);
@@ -182,9 +183,10 @@ impl Archive {
             .await;
         match (self.read_claim(&name).await, created) {
             (Ok(Some(found)), _) => Ok(found),
-            // The store answered that it created the object.
+            // The read failed, but the object store has confirmed that this call created the object.
             (Err(_), Ok(true)) => Ok(new_claim.clone()),
-            (Ok(None), Ok(_)) => Err(self.damaged(&name, "it was just written, and is gone")),
+            (Ok(None), Ok(_)) => Err(self.damaged_error(&name, "it was just written, and is gone")),
+            // The winner is unknown. `Ok(false)` means that the object existed already.
             (Ok(None) | Err(_), Err(error)) | (Err(error), Ok(false)) => Err(error),
         }
     }
@@ -202,13 +204,13 @@ impl Archive {
     pub async fn has_data_since(&self, epoch: u64) -> Result<bool, ArchiveError> {
         let snapshots = self.snapshots().await?;
         let node_lists = self.node_lists(node_list::FOLDER).await?;
-        let saved = snapshots.iter().map(|name| name.epoch);
-        let mut saved = saved.chain(node_lists.iter().map(|name| name.0.epoch));
-        Ok(saved.any(|saved| saved >= epoch))
+        let snapshot_epochs = snapshots.iter().map(|name| name.epoch);
+        let mut epochs = snapshot_epochs.chain(node_lists.iter().map(|name| name.0.epoch));
+        Ok(epochs.any(|saved_epoch| saved_epoch >= epoch))
     }
 
     /// The newest snapshot's name, even if that snapshot cannot be read.
-    pub async fn newest_name(&self) -> Result<Option<Name>, ArchiveError> {
+    pub async fn newest_snapshot_name(&self) -> Result<Option<SnapshotName>, ArchiveError> {
         Ok(self.snapshots().await?.pop())
     }
 
@@ -223,11 +225,12 @@ impl Archive {
             .with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", &path, read)
             .await?;
         // The leader may have just replaced this list with a newer one. The caller tries again.
-        let bytes = bytes.ok_or_else(|| self.damaged(&path, "it was just listed, and is gone"))?;
+        let bytes =
+            bytes.ok_or_else(|| self.damaged_error(&path, "it was just listed, and is gone"))?;
         let node_list = NodeList::decode(&bytes);
         node_list
             .map(Some)
-            .map_err(|error| self.damaged(&path, &error.to_string()))
+            .map_err(|error| self.damaged_error(&path, &error.to_string()))
     }
 
     /// Saves a node list, and removes the cluster's earlier ones.
@@ -237,10 +240,10 @@ impl Archive {
         let created = self.objects.create(&path, vec![node_list.encode()]);
         self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &path, created)
             .await?;
-        let all = self
+        let names = self
             .node_lists(&node_list::folder(node_list.cluster))
             .await?;
-        for earlier in all.into_iter().filter(|other| *other < name) {
+        for earlier in names.into_iter().filter(|other| *other < name) {
             self.delete(&earlier.path()).await?;
         }
         Ok(())
@@ -263,8 +266,9 @@ impl Archive {
                 .with_timeout(SNAPSHOT_TIMEOUT_MS, "read", &path, read)
                 .await
             {
-                // The snapshot was written without the cluster's secret, or the secret has been replaced since.
-                Err(ArchiveError::Objects(error)) if error.operation == OPEN => {
+                // The snapshot cannot be decrypted: it was written without the cluster's secret, or the secret has been
+                // replaced since.
+                Err(ArchiveError::Objects(error)) if error.operation == OPERATION_OPEN => {
                     tracing::error!(%error, "a snapshot cannot be used");
                     skipped.push(format!("{path}: {}", error.reason));
                     continue;
@@ -339,10 +343,10 @@ impl Archive {
     fn ensure_one_cluster(
         &self,
         claimed_by: Option<u64>,
-        names: &[Name],
+        names: &[SnapshotName],
     ) -> Result<(), ArchiveError> {
-        let saved = names.iter().map(|name| name.cluster);
-        let clusters: BTreeSet<u64> = saved.chain(claimed_by).collect();
+        let snapshot_clusters = names.iter().map(|name| name.cluster);
+        let clusters: BTreeSet<u64> = snapshot_clusters.chain(claimed_by).collect();
         if clusters.len() <= 1 {
             return Ok(());
         }
@@ -352,9 +356,12 @@ impl Archive {
     }
 
     /// Names of all snapshots, the newest last.
-    async fn snapshots(&self) -> Result<Vec<Name>, ArchiveError> {
+    async fn snapshots(&self) -> Result<Vec<SnapshotName>, ArchiveError> {
         let paths = self.list(format::FOLDER).await?;
-        let mut names: Vec<Name> = paths.iter().filter_map(|path| Name::parse(path)).collect();
+        let mut names: Vec<SnapshotName> = paths
+            .iter()
+            .filter_map(|path| SnapshotName::parse(path))
+            .collect();
         names.sort_unstable();
         Ok(names)
     }
@@ -384,10 +391,10 @@ impl Archive {
         };
         Claim::decode(&bytes)
             .map(Some)
-            .map_err(|error| self.damaged(name, &error.to_string()))
+            .map_err(|error| self.damaged_error(name, &error.to_string()))
     }
 
-    fn damaged(&self, name: &str, reason: &str) -> ArchiveError {
+    fn damaged_error(&self, name: &str, reason: &str) -> ArchiveError {
         ArchiveError::Damaged {
             name: name.to_owned(),
             store: self.url().to_owned(),
@@ -414,7 +421,7 @@ impl Archive {
 }
 
 /// Reads a snapshot, and checks that its content matches its name.
-fn decode_snapshot(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
+fn decode_snapshot(name: &SnapshotName, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
     let (header, body) = decode(bytes)?;
     if header.name() != *name {
         return Err(Unreadable::Misnamed);
@@ -427,18 +434,21 @@ fn decode_snapshot(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unread
 }
 
 /// Selects from a sorted list the snapshots that are no longer needed.
-fn obsolete_snapshots(names: &[Name]) -> Vec<Name> {
-    let mut epochs: Vec<&[Name]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
+fn obsolete_snapshots(names: &[SnapshotName]) -> Vec<SnapshotName> {
+    let mut epochs: Vec<&[SnapshotName]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
     let Some(current) = epochs.pop() else {
         return Vec::new();
     };
     let mut obsolete = Vec::new();
-    let all_but_last =
-        |names: &[Name], keep_count| names[..names.len().saturating_sub(keep_count)].to_vec();
+    let all_but_last = |names: &[SnapshotName], keep_count| {
+        names[..names.len().saturating_sub(keep_count)].to_vec()
+    };
+    // `age` is 0 for the previous epoch, 1 for the epoch before it, and so on.
     for (age, earlier) in epochs.iter().rev().enumerate() {
         let keep_count = match age {
             0 => SNAPSHOTS_KEPT,
-            _ => usize::from(age < EPOCHS_KEPT),
+            _ if age < EARLIER_EPOCHS_KEPT => 1,
+            _ => 0,
         };
         obsolete.extend(all_but_last(earlier, keep_count));
     }

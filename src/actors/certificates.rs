@@ -2,7 +2,8 @@
 //! secret, but only the leader signs.
 //!
 //! As in Kubernetes, a user who may approve such requests can create users with any name. But no certificate is issued
-//! for the group `system:masters`. That group's rights do not come from a role, so no change of roles revokes them.
+//! for the group `system:masters`, because that group's rights do not come from a role and cannot be revoked by
+//! changing roles.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,7 +22,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::resource::rbac::{ADMINS, MASTERS};
-use crate::resource::request::{OWN_USERS, time};
+use crate::resource::request::{INTERNAL_USER_PREFIX, time};
 use crate::resource::{CLIENT_SIGNER, ObjectKey, PatchType, ResourceName, Verb, Writer};
 
 const WRITER: Writer = Writer {
@@ -35,16 +36,16 @@ const BACKDATE: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of requests signed in one batch. Each takes a millisecond on the thread that Raft uses.
 const BATCH_SIZE_MAX: usize = 16;
-/// The maximum size of a PKCS #10 request in PEM, in bytes. One with the largest RSA key has 3 KB. Parsing a megabyte
-/// can take a tenth of a second.
+/// The maximum size of a PKCS #10 request in PEM, in bytes. A request with the largest RSA key has 3 KB. Parsing a
+/// megabyte can take a tenth of a second.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
-/// The usages that a user's certificate may have.
+/// The usages that a user's certificate may have. The first one is required.
 const ALLOWED_USAGES: [&str; 3] = ["client auth", "digital signature", "key encipherment"];
 
 /// The background task that signs the requests.
 pub struct CertificateSigner {
     /// This node's copy of the cluster's state, and whether this node is the leader.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Provides the cluster's secret.
     pub network: Rc<dyn Network>,
     /// Writes the certificates to the store.
@@ -58,14 +59,17 @@ pub struct CertificateSigner {
 impl CertificateSigner {
     /// Runs until the node stops.
     pub async fn run(self) {
-        let mut replica = Replica::new(self.known.clone());
+        let mut replica = Replica::new(self.cluster_view.clone());
         let prefix = "certificatesigningrequests.certificates.k8s.io";
         let mut requests = Objects::<CertificateSigningRequest>::new(prefix);
         let mut pending = BTreeSet::new();
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
-                Ok(Some(news)) => pending.extend(requests.update_yielding(&news).await),
+                Ok(Some(state_update)) => {
+                    pending.extend(requests.update_yielding(&state_update).await)
+                }
+                // The timeout means that the periodic check is due.
                 Err(_) => {}
             }
             pending.retain(|key| {
@@ -74,18 +78,18 @@ impl CertificateSigner {
                     .is_some_and(|request| needs_signing(request))
             });
             let leads = self
-                .known
+                .cluster_view
                 .borrow()
                 .as_ref()
-                .map(|known| known.soft_state.leads);
+                .map(|cluster_view| cluster_view.soft_state.leads);
             if leads != Some(true) || pending.is_empty() {
                 continue;
             }
             let writes = pending.iter().filter_map(|key| {
-                let status = self.new_status(requests.get(key)?)?;
+                let patch = self.status_patch(requests.get(key)?)?;
                 Some((
                     key.clone(),
-                    Self::status_write(key, requests.get(key)?, status),
+                    Self::status_write(key, requests.get(key)?, patch),
                 ))
             });
             let (keys, writes): (Vec<_>, Vec<_>) = writes.take(BATCH_SIZE_MAX).unzip();
@@ -100,8 +104,9 @@ impl CertificateSigner {
         }
     }
 
-    /// The new status of a request: a certificate, or the reason for failure. `None` if the cluster has no secret.
-    fn new_status(&self, request: &CertificateSigningRequest) -> Option<Value> {
+    /// Returns the patch that sets a request's status: either a certificate or a `Failed` condition. Returns `None` if
+    /// the cluster has no secret.
+    fn status_patch(&self, request: &CertificateSigningRequest) -> Option<Value> {
         let secret = self.network.secret()?;
         let now = self.clock.wall();
         let authorities = Authorities::new(&secret, Realm::Api);
@@ -114,9 +119,9 @@ impl CertificateSigner {
                 let status = request.status.as_ref();
                 let conditions = status.and_then(|status| status.conditions.as_ref());
                 let mut conditions = json!(conditions);
-                let failed = json!({"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": reason,
+                let failed_condition = json!({"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": reason,
                     "lastTransitionTime": time::text(now), "lastUpdateTime": time::text(now)});
-                conditions.as_array_mut()?.push(failed);
+                conditions.as_array_mut()?.push(failed_condition);
                 Some(json!({"status": {"conditions": conditions}}))
             }
         }
@@ -125,12 +130,12 @@ impl CertificateSigner {
     fn status_write(
         key: &ObjectKey,
         request: &CertificateSigningRequest,
-        mut status: Value,
+        mut patch: Value,
     ) -> crate::resource::Request {
         // The UID is a precondition: the request may have been replaced by another with the same name.
-        status["metadata"] = json!({"uid": request.metadata.uid});
+        patch["metadata"] = json!({"uid": request.metadata.uid});
         let resource = ResourceName::new("certificates.k8s.io", "v1", "certificatesigningrequests");
-        let verb = Verb::Patch(PatchType::Merge, status);
+        let verb = Verb::Patch(PatchType::Merge, patch);
         WRITER
             .request(resource, "", Some(&key.name), verb)
             .on("status")
@@ -177,7 +182,7 @@ fn issue_certificate(
     if request.user.trim() != request.user || request.user.contains(char::is_control) {
         return Err("a user name must not have surrounding spaces or control characters: it could not be revoked".to_owned());
     }
-    if request.user.starts_with(OWN_USERS) {
+    if request.user.starts_with(INTERNAL_USER_PREFIX) {
         return Err(format!(
             "no certificate is issued for {}: the name is reserved for Kagero",
             request.user
@@ -210,7 +215,7 @@ fn issue_certificate(
             .unwrap_or(VALIDITY_SECONDS_MAX)
             .min(VALIDITY_SECONDS_MAX),
     );
-    let chain = authorities.grant(&request, (now - BACKDATE, now + validity), entropy);
+    let chain = authorities.issue_for_request(&request, (now - BACKDATE, now + validity), entropy);
     let chain = chain.map_err(|error| format!("the request cannot be signed: {error}"))?;
     Ok(chain.iter().map(|der| certificate_pem(der)).collect())
 }
@@ -222,7 +227,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::actors::testing::secured::{Secured, Writes};
+    use crate::actors::testing::secured::{TlsNetwork, WriteRecorder};
     use crate::actors::testing::store;
     use crate::env::clock::SystemClock;
     use crate::raft::{PeerId, Role};
@@ -238,12 +243,12 @@ mod tests {
         let key = "certificatesigningrequests.certificates.k8s.io//alice";
         store::write(&mut state, key, Some(&csr));
         let follower_view = store::published(&state, PeerId(1), Role::Follower);
-        let (publish, known) = watch::channel(Some(follower_view));
+        let (publisher, cluster_view) = watch::channel(Some(follower_view));
         let (sender, mut writes) = mpsc::unbounded_channel();
         let signer = CertificateSigner {
-            known,
-            network: Rc::new(Secured),
-            submit: Writes(sender).start().recipient(),
+            cluster_view,
+            network: Rc::new(TlsNetwork),
+            submit: WriteRecorder(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
         };
@@ -251,18 +256,19 @@ mod tests {
         tokio::time::pause();
         tokio::time::sleep(3 * CHECK_INTERVAL).await;
         assert!(writes.try_recv().is_err());
-        publish.send_replace(Some(store::published(&state, PeerId(1), Role::Leader)));
-        let signed = writes.recv().await.unwrap();
-        assert_eq!(signed.name.as_deref(), Some("alice"));
-        assert_eq!(signed.subresource.as_deref(), Some("status"));
-        let Verb::Patch(_, patch) = signed.verb else {
-            panic!("{:?}", signed.verb)
+        publisher.send_replace(Some(store::published(&state, PeerId(1), Role::Leader)));
+        let write = writes.recv().await.unwrap();
+        assert_eq!(write.name.as_deref(), Some("alice"));
+        assert_eq!(write.subresource.as_deref(), Some("status"));
+        let Verb::Patch(_, patch) = write.verb else {
+            panic!("{:?}", write.verb)
         };
         assert!(patch["status"]["certificate"].is_string(), "{patch}");
     }
 
-    /// Builds a CertificateSigningRequest from a test file. The files were created with `openssl req -new -newkey
-    /// ed25519 -nodes -keyout /dev/null -subj SUBJECT | base64 -w0`.
+    /// Builds a CertificateSigningRequest from a test file. Any subject except Alice's selects the request for the
+    /// group `system:masters`. The files were created with `openssl req -new -newkey ed25519 -nodes -keyout /dev/null
+    /// -subj SUBJECT | base64 -w0`.
     fn request(subject: &str, usages: &[&str]) -> CertificateSigningRequest {
         let pem = match subject {
             "/O=dev/O=ops/CN=alice" => include_str!("../trust/testdata/ed25519.csr"),
@@ -283,16 +289,21 @@ mod tests {
         };
         let pem = issue("/O=dev/O=ops/CN=alice", &["client auth"]).unwrap();
         assert!(pem.starts_with("-----BEGIN CERTIFICATE-----\n"), "{pem}");
-        let refused = issue("/O=dev/O=ops/CN=alice", &["server auth"]).unwrap_err();
-        assert!(refused.starts_with("usages must have"), "{refused}");
-        let mut large = request("/O=dev/O=ops/CN=alice", &["client auth"]);
-        large.spec.request.0.resize(REQUEST_BYTES_MAX + 1, b'\n');
-        let refused = super::issue_certificate(&authorities, &large, now, [1; 32]).unwrap_err();
-        assert!(refused.starts_with("spec.request may have"), "{refused}");
-        let refused = issue("/O=system:masters/CN=mallory", &["client auth"]).unwrap_err();
+        let error = issue("/O=dev/O=ops/CN=alice", &["server auth"]).unwrap_err();
+        assert!(error.starts_with("usages must have"), "{error}");
+        let mut large_request = request("/O=dev/O=ops/CN=alice", &["client auth"]);
+        large_request
+            .spec
+            .request
+            .0
+            .resize(REQUEST_BYTES_MAX + 1, b'\n');
+        let error =
+            super::issue_certificate(&authorities, &large_request, now, [1; 32]).unwrap_err();
+        assert!(error.starts_with("spec.request may have"), "{error}");
+        let error = issue("/O=system:masters/CN=mallory", &["client auth"]).unwrap_err();
         assert!(
-            refused.starts_with("no request makes members of system:masters"),
-            "{refused}"
+            error.starts_with("no request makes members of system:masters"),
+            "{error}"
         );
     }
 

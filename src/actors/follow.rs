@@ -20,10 +20,10 @@ use tokio::sync::watch;
 
 use super::membership::joiner::Joiner;
 use super::membership::joiner::apis::FindReplicas;
-use super::membership::workers::{CallQueue, WorkerDesk};
+use super::membership::workers::{CallQueue, WorkerService};
 use super::protocol::dial::dial;
 use super::protocol::wire::{FromDialler, FromListener};
-use super::protocol::workers::NewsPart;
+use super::protocol::workers::StateUpdatePart;
 use super::raft::cluster_view::ClusterView;
 use super::replica::Replica;
 use crate::env::entropy::Entropy;
@@ -33,24 +33,24 @@ use crate::raft::ClusterId;
 use crate::store::{Operation, Store, View};
 
 /// The key prefixes of the kinds that every node may read.
-const PUBLIC_KINDS: [&str; 5] = [
+const PUBLIC_PREFIXES: [&str; 5] = [
     "clustertrustbundles.certificates.k8s.io/",
     "endpointslices.discovery.k8s.io/",
     "nodes/",
     "runtimeclasses.node.k8s.io/",
     "services/",
 ];
-/// The kinds that are needed only while there are NetworkPolicies.
-const POLICIES: &str = "networkpolicies.networking.k8s.io/";
-const NAMESPACES: &str = "namespaces/";
-const PODS: &str = "pods/";
+/// The key prefixes of the three kinds that are copied only while there are NetworkPolicies.
+const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
+const NAMESPACES_PREFIX: &str = "namespaces/";
+const PODS_PREFIX: &str = "pods/";
 /// The time between two messages to one follower. Changes are batched, because a member may have thousands of
 /// followers.
 const SEND_INTERVAL: Duration = Duration::from_millis(50);
 /// A message is sent in parts. A part is full at this size, in bytes, which is far below the size limit of a frame.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// The number of objects at which a part is full. Trimming this many pods takes a few milliseconds on the thread that
-/// Raft uses.
+/// The number of objects at which a part is full. Running [`trim_pod`] on this many pods takes a few milliseconds on
+/// the thread that Raft uses.
 const PART_OBJECTS_MAX: usize = 256;
 /// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -62,23 +62,23 @@ const MIRROR_EPOCH: u64 = 1 << 23;
 
 /// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
 pub(super) async fn serve_follower(
-    desk: WorkerDesk,
+    service: WorkerService,
     outbox: &Outbox<FromListener>,
     inbox: &mut Inbox<FromDialler>,
 ) {
-    let WorkerDesk { known, queue, .. } = desk;
-    let hears_leader = |known: &watch::Receiver<Option<ClusterView>>| {
-        let known = known.borrow();
-        let soft_state = known.as_ref().map(|known| &known.soft_state);
+    let (cluster_view, queue) = (service.cluster_view, service.queue);
+    let has_leader = |cluster_view: &watch::Receiver<Option<ClusterView>>| {
+        let current = cluster_view.borrow();
+        let soft_state = current.as_ref().map(|current| &current.soft_state);
         soft_state.is_some_and(|soft_state| soft_state.leader.is_some())
     };
     let leader_lost = async {
-        while hears_leader(&known) {
+        while has_leader(&cluster_view) {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
         }
     };
     tokio::select! {
-        () = send_changes(Replica::new(known.clone()), outbox, &queue) => {}
+        () = send_changes(Replica::new(cluster_view.clone()), outbox, &queue) => {}
         () = leader_lost => {}
         // A follower sends nothing after its first frame, so any input means that the connection has ended.
         _ = inbox.next() => {}
@@ -87,25 +87,30 @@ pub(super) async fn serve_follower(
 
 async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQueue) {
     let mut had_policies = false;
-    while let Some(news) = replica.next().await {
-        let has_policies = news.view.range(POLICIES).next().is_some();
+    while let Some(state_update) = replica.next().await {
+        let has_policies = state_update.view.range(POLICIES_PREFIX).next().is_some();
+        // When the first policy appears or the last one disappears, the set of copied kinds changes.
         let needs_full_state = std::mem::replace(&mut had_policies, has_policies) != has_policies;
-        let changes = news.changes().filter(|_| !needs_full_state);
+        let changes = state_update.changes().filter(|_| !needs_full_state);
         let is_sent = if let Some(changes) = changes {
             let changes = changes.iter().filter_map(|(key, record)| {
                 let value = record.as_ref().map(|record| &record.value);
                 filter_for_follower(key, value, has_policies)
             });
-            send(outbox, split_into_parts(false, changes), None).await
+            send_parts(outbox, split_into_parts(false, changes), None).await
         } else {
-            let kinds = PUBLIC_KINDS.into_iter().chain([POLICIES, NAMESPACES, PODS]);
-            let all = kinds.flat_map(|kind| news.view.range(kind));
-            let all = all.filter_map(|(key, record)| {
+            let prefixes = PUBLIC_PREFIXES.into_iter().chain([
+                POLICIES_PREFIX,
+                NAMESPACES_PREFIX,
+                PODS_PREFIX,
+            ]);
+            let objects = prefixes.flat_map(|prefix| state_update.view.range(prefix));
+            let objects = objects.filter_map(|(key, record)| {
                 filter_for_follower(key, Some(&record.value), has_policies)
             });
-            // A worker may ask for the whole state on hundreds of connections at once.
+            // Wait for a turn in the queue, because a worker may ask for the whole state on hundreds of connections.
             queue.wait().await;
-            send(outbox, split_into_parts(true, all), Some(queue)).await
+            send_parts(outbox, split_into_parts(true, objects), Some(queue)).await
         };
         if !is_sent {
             return;
@@ -114,10 +119,11 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
     }
 }
 
-/// Sends each part as soon as it is built. Returns false if the follower has disconnected.
-async fn send(
+/// Sends each part as soon as it is built. If there is a `queue`, waits for a turn in it after each part. Returns false
+/// if the follower has disconnected.
+async fn send_parts(
     outbox: &Outbox<FromListener>,
-    parts: impl Iterator<Item = NewsPart>,
+    parts: impl Iterator<Item = StateUpdatePart>,
     queue: Option<&CallQueue>,
 ) -> bool {
     for part in parts {
@@ -140,11 +146,13 @@ fn filter_for_follower(
     value: Option<&Bytes>,
     has_policies: bool,
 ) -> Option<(String, Option<Bytes>)> {
-    let has_prefix = |kinds: &[&str]| kinds.iter().any(|kind| key.starts_with(kind));
-    if has_prefix(&PUBLIC_KINDS) || (has_policies && has_prefix(&[POLICIES, NAMESPACES])) {
+    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+    if has_prefix(&PUBLIC_PREFIXES)
+        || (has_policies && has_prefix(&[POLICIES_PREFIX, NAMESPACES_PREFIX]))
+    {
         return Some((key.to_owned(), value.cloned()));
     }
-    let is_pod = has_policies && key.starts_with(PODS);
+    let is_pod = has_policies && key.starts_with(PODS_PREFIX);
     is_pod.then(|| (key.to_owned(), value.map(|pod| trim_pod(pod))))
 }
 
@@ -164,6 +172,7 @@ fn trim_pod(pod: &[u8]) -> Bytes {
         "status": { "phase": pod["status"]["phase"], "podIP": pod["status"]["podIP"] },
     });
     let addresses = &pod["status"]["podIPs"];
+    // A single address is already in `podIP`.
     if addresses.get(1).is_some() {
         trimmed["status"]["podIPs"] = addresses.clone();
     }
@@ -174,9 +183,9 @@ fn trim_pod(pod: &[u8]) -> Bytes {
 fn split_into_parts(
     is_full_state: bool,
     changes: impl Iterator<Item = (String, Option<Bytes>)>,
-) -> impl Iterator<Item = NewsPart> {
+) -> impl Iterator<Item = StateUpdatePart> {
     let mut changes = changes.peekable();
-    let mut begins = is_full_state;
+    let mut begins_full_state = is_full_state;
     let mut is_complete = !is_full_state && changes.peek().is_none();
     std::iter::from_fn(move || {
         if is_complete {
@@ -191,8 +200,8 @@ fn split_into_parts(
             part.push((key, value));
         }
         is_complete = changes.peek().is_none();
-        Some(NewsPart {
-            begins: std::mem::take(&mut begins),
+        Some(StateUpdatePart {
+            begins: std::mem::take(&mut begins_full_state),
             changes: part,
             ends: is_complete,
         })
@@ -205,8 +214,8 @@ pub struct Follower {
     pub network: Rc<dyn Network>,
     /// Provides the addresses of the members.
     pub joiner: Addr<Joiner>,
-    /// This node's own state, if it has one.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    /// This node's own replica, if it has one.
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// This node's cluster.
     pub cluster: watch::Receiver<Option<ClusterId>>,
     /// Used to pick a member at random.
@@ -225,16 +234,16 @@ impl Follower {
         let mut mirror = Mirror::default();
         // Both waits fail when the node stops.
         while self.cluster.wait_for(Option::is_some).await.is_ok()
-            && self.known.wait_for(Option::is_none).await.is_ok()
+            && self.cluster_view.wait_for(Option::is_none).await.is_ok()
         {
-            // No answer means that the node is stopping.
+            // The joiner fails to answer only while the node is stopping.
             let replicas = self.joiner.send(FindReplicas).await.unwrap_or_default();
             if !replicas.is_empty() {
                 let address = &replicas[self.entropy.random_range(0..replicas.len())];
-                let mut known = self.known.clone();
+                let mut cluster_view = self.cluster_view.clone();
                 tokio::select! {
                     () = follow(&*self.network, address, &mut mirror, &publisher) => {}
-                    _ = known.wait_for(Option::is_some) => {
+                    _ = cluster_view.wait_for(Option::is_some) => {
                         // Free the mirror, which would otherwise stay in memory next to the replica.
                         mirror = Mirror::default();
                         publisher.send_replace(None);
@@ -279,8 +288,8 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Adds a part of a message. True if it was the last part, so that the state is complete again.
-    fn add_part(&mut self, part: NewsPart) -> bool {
+    /// Adds a part of a message. After the last part, applies the message to the store and returns true.
+    fn add_part(&mut self, part: StateUpdatePart) -> bool {
         if part.begins {
             self.pending_changes.clear();
             self.is_full_state = true;
@@ -306,6 +315,7 @@ impl Mirror {
                 None => Operation::Delete { key },
             })
             .collect();
+        // `begin_epoch` is used because it applies operations directly, without a Raft command.
         self.store.begin_epoch(MIRROR_EPOCH, &operations);
         true
     }
@@ -327,12 +337,13 @@ mod tests {
     #[test]
     fn a_full_state_replaces_the_mirror_and_unchanged_objects_keep_their_revision() {
         let mut mirror = Mirror::default();
-        let all = [update("nodes//a", Some("1")), update("nodes//b", Some("1"))];
-        for part in split_into_parts(true, all.into_iter()) {
+        let objects = [update("nodes//a", Some("1")), update("nodes//b", Some("1"))];
+        for part in split_into_parts(true, objects.into_iter()) {
             assert!(mirror.add_part(part));
         }
         let revision = |mirror: &Mirror| mirror.store.view().get("nodes//a").unwrap().mod_revision;
         let before = revision(&mirror);
+        // The revisions of epoch `n` start at `n << 40`.
         assert!(before >= MIRROR_EPOCH << 40);
         for part in split_into_parts(false, [update("nodes//b", None)].into_iter()) {
             assert!(mirror.add_part(part));
@@ -340,14 +351,14 @@ mod tests {
         assert_eq!(keys(&mirror), ["nodes//a"]);
         // Another member sends its whole state, in two parts.
         let large = "x".repeat(PART_BYTES_MAX);
-        let all = [
+        let objects = [
             update("nodes//a", Some("1")),
             update("nodes//c", Some(&large)),
             update("nodes//d", Some("1")),
         ];
-        let again = split_into_parts(true, all.into_iter());
-        let complete: Vec<_> = again.map(|part| mirror.add_part(part)).collect();
-        assert_eq!(complete, [false, true]);
+        let parts = split_into_parts(true, objects.into_iter());
+        let is_last_part: Vec<_> = parts.map(|part| mirror.add_part(part)).collect();
+        assert_eq!(is_last_part, [false, true]);
         assert_eq!(keys(&mirror), ["nodes//a", "nodes//c", "nodes//d"]);
         assert_eq!(revision(&mirror), before);
         assert!(split_into_parts(false, std::iter::empty()).next().is_none());

@@ -1,7 +1,7 @@
 //! Metrics of one node's actors. Each node has its own registry, because a simulation runs several nodes in one
 //! process.
 //!
-//! The machine and the API register their own metrics on the same registry.
+//! Other parts of the node, such as the API, register their own metrics in the same registry.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use super::protocol::wire::Contact;
 use crate::control::machines::Ledger;
 use crate::raft::{Counters, PeerId, Role, Status, Term};
 use crate::resource::cache::usage::ClusterUsage;
-use crate::store::{Usage, View};
+use crate::store::{StoreUsage, View};
 
 /// Metrics of a node's Raft core and store.
 #[derive(Clone)]
@@ -38,18 +38,20 @@ pub struct RaftMetrics {
     keys: IntGauge,
     revision: IntGauge,
     bytes: IntGauge,
-    history: IntGauge,
-    log: IntGauge,
+    history_bytes: IntGauge,
+    log_bytes: IntGauge,
     quota_metrics: QuotaMetrics,
     events: IntCounterVec,
+    /// The Raft core's counters at the last call of `add_counters`.
     last_counters: Rc<RefCell<Counters>>,
     lag: IntGaugeVec,
+    /// The gauge in `lag` for each member.
     lag_gauges: RefCell<BTreeMap<PeerId, IntGauge>>,
     last_leader: Cell<Option<(Term, PeerId)>>,
 }
 
 /// Registers a metric and returns it. Fails if the registry already has a metric with the same name.
-pub(super) fn registered<C: Collector + Clone + 'static>(
+pub(super) fn register_metric<C: Collector + Clone + 'static>(
     registry: &Registry,
     created: prometheus::Result<C>,
 ) -> prometheus::Result<C> {
@@ -61,7 +63,7 @@ pub(super) fn registered<C: Collector + Clone + 'static>(
 impl RaftMetrics {
     /// Registers the metrics; fails if the registry has them already.
     pub fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str| registered(registry, IntGauge::new(name, help));
+        let gauge = |name: &str, help: &str| register_metric(registry, IntGauge::new(name, help));
         let changes = IntCounter::new(
             "kagero_raft_leader_changes_total",
             "Times this node saw another leader take over",
@@ -85,7 +87,7 @@ impl RaftMetrics {
                 "Highest log index this node has applied",
             )?,
             is_leader: gauge("kagero_raft_is_leader", "1 while this node leads, else 0")?,
-            leader_changes: registered(registry, changes)?,
+            leader_changes: register_metric(registry, changes)?,
             epoch: gauge(
                 "kagero_cluster_epoch",
                 "Epoch of this node's cluster; every recovery and every restore counts it up",
@@ -97,18 +99,18 @@ impl RaftMetrics {
             keys: gauge("kagero_store_keys", "Objects in this node's store")?,
             revision: gauge("kagero_store_revision", "Revision of this node's store")?,
             bytes: gauge("kagero_store_bytes", "Bytes of values in this node's store")?,
-            history: gauge(
+            history_bytes: gauge(
                 "kagero_store_history_bytes",
                 "Bytes that this node keeps for watches that begin in the past",
             )?,
-            log: gauge(
+            log_bytes: gauge(
                 "kagero_raft_log_bytes",
                 "Bytes of log entries that this node keeps",
             )?,
             quota_metrics: QuotaMetrics::new(registry)?,
-            events: registered(registry, IntCounterVec::new(events, &["event"]))?,
+            events: register_metric(registry, IntCounterVec::new(events, &["event"]))?,
             last_counters: Rc::default(),
-            lag: registered(registry, IntGaugeVec::new(lag, &["peer"]))?,
+            lag: register_metric(registry, IntGaugeVec::new(lag, &["peer"]))?,
             lag_gauges: RefCell::default(),
             last_leader: Cell::new(None),
         })
@@ -147,9 +149,9 @@ impl RaftMetrics {
     }
 
     /// Sets the sizes of the watch history and of the log.
-    pub(super) fn set_memory_sizes(&self, usage: &Usage, log_bytes: usize) {
-        self.history.set(usage.history_bytes as i64);
-        self.log.set(log_bytes as i64);
+    pub(super) fn set_memory_sizes(&self, usage: &StoreUsage, log_bytes: usize) {
+        self.history_bytes.set(usage.history_bytes as i64);
+        self.log_bytes.set(log_bytes as i64);
     }
 
     /// Sets the size of the state and the state's quota. `quota` is 0 if there is no quota.
@@ -167,19 +169,19 @@ impl RaftMetrics {
         }
     }
 
-    /// Metrics of the state's size.
+    /// The metrics of the state's size and quota.
     pub fn quota_metrics(&self) -> QuotaMetrics {
         self.quota_metrics.clone()
     }
 
-    /// Highest committed and highest applied index that the node knows.
-    pub fn indexes(&self) -> (u64, u64) {
+    /// The node's commit index and applied index.
+    pub fn commit_and_applied_index(&self) -> (u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
         (read(&self.commit), read(&self.applied))
     }
 
-    /// The replica's progress when it was last observed: its epoch, its highest known term, its last applied entry,
-    /// and the store's revision.
+    /// The replica's progress when it was last observed: its epoch, its highest known term, its applied index, and the
+    /// store's revision.
     pub fn progress(&self) -> (u64, u64, u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
         let (epoch, term) = (read(&self.epoch), read(&self.term));
@@ -187,9 +189,9 @@ impl RaftMetrics {
     }
 
     /// The memory that the watch history uses and the memory that the Raft log uses, in bytes.
-    pub fn held_bytes(&self) -> (u64, u64) {
+    pub fn history_and_log_bytes(&self) -> (u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
-        (read(&self.history), read(&self.log))
+        (read(&self.history_bytes), read(&self.log_bytes))
     }
 
     /// Events in the node's Raft core so far, by name.
@@ -207,7 +209,7 @@ impl RaftMetrics {
                 let contact = contacts.get(id).map(|bytes| Contact::decode(bytes));
                 contact
                     .and_then(Result::ok)
-                    .map_or_else(|| id.to_string(), |c| c.name)
+                    .map_or_else(|| id.to_string(), |contact| contact.name)
             };
             let ids = status.progress.keys();
             *lag_gauges = ids
@@ -258,12 +260,12 @@ impl QuotaMetrics {
     }
 
     fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str| registered(registry, IntGauge::new(name, help));
+        let gauge = |name: &str, help: &str| register_metric(registry, IntGauge::new(name, help));
         let refused = Opts::new(
             "kagero_state_refused_writes_total",
             "Writes that this node refused as leader: the state is full, or has too many Events",
         );
-        let refused = registered(registry, IntCounterVec::new(refused, &["reason"]))?;
+        let refused = register_metric(registry, IntCounterVec::new(refused, &["reason"]))?;
         Ok(Self {
             used: gauge(
                 "kagero_state_bytes",
@@ -280,7 +282,7 @@ impl QuotaMetrics {
     }
 }
 
-/// The core's counts, by their label in `/metrics`.
+/// The Raft core's counters, by their label in `/metrics`.
 fn counts_by_label(counters: &Counters) -> [(&'static str, u64); 13] {
     [
         ("dropped_other_cluster", counters.dropped_cluster),
@@ -311,7 +313,7 @@ pub struct ClusterMetrics {
     /// Memory that a node's pods use, in bytes.
     pub(super) memory: IntGaugeVec,
     /// Seconds by which a node's clock is ahead of the leader's.
-    pub(super) clocks: IntGaugeVec,
+    pub(super) clock_offsets: IntGaugeVec,
     /// The resource usage of each node and each pod.
     pub(super) usage: Arc<watch::Sender<ClusterUsage>>,
 }
@@ -329,16 +331,16 @@ impl ClusterMetrics {
             "kagero_pods_memory_bytes",
             "Memory that a node's pods use; only on the leader",
         );
-        let clocks = Opts::new(
+        let clock_offsets = Opts::new(
             "kagero_clock_ahead_seconds",
             "How far a node's clock is ahead of the leader's, negative if behind; only on the leader",
         );
         Ok(Self {
-            pods: registered(registry, IntGaugeVec::new(pods, &["phase"]))?,
-            nodes: registered(registry, IntGaugeVec::new(nodes, &["ready"]))?,
-            cpu: registered(registry, GaugeVec::new(cpu, &["node"]))?,
-            memory: registered(registry, IntGaugeVec::new(memory, &["node"]))?,
-            clocks: registered(registry, IntGaugeVec::new(clocks, &["node"]))?,
+            pods: register_metric(registry, IntGaugeVec::new(pods, &["phase"]))?,
+            nodes: register_metric(registry, IntGaugeVec::new(nodes, &["ready"]))?,
+            cpu: register_metric(registry, GaugeVec::new(cpu, &["node"]))?,
+            memory: register_metric(registry, IntGaugeVec::new(memory, &["node"]))?,
+            clock_offsets: register_metric(registry, IntGaugeVec::new(clock_offsets, &["node"]))?,
             usage: Arc::default(),
         })
     }
@@ -354,7 +356,7 @@ impl ClusterMetrics {
         self.nodes.reset();
         self.cpu.reset();
         self.memory.reset();
-        self.clocks.reset();
+        self.clock_offsets.reset();
         self.usage.send_replace(ClusterUsage::default());
     }
 }
@@ -366,7 +368,7 @@ pub struct MachineMetrics {
     cost: Gauge,
     hours: Gauge,
     evictions: Gauge,
-    interrupted: Gauge,
+    interrupted_pod_minutes: Gauge,
 }
 
 impl MachineMetrics {
@@ -378,17 +380,17 @@ impl MachineMetrics {
         );
         let monthly_gauge = |name: &str, help: &str| {
             let help = format!("{help} this month; only on the leader");
-            registered(
+            register_metric(
                 registry,
                 Gauge::new(format!("kagero_machines_month_{name}"), help),
             )
         };
         Ok(Self {
-            machines: registered(registry, IntGaugeVec::new(machines, &["running"]))?,
+            machines: register_metric(registry, IntGaugeVec::new(machines, &["running"]))?,
             cost: monthly_gauge("cost", "What the machines have cost, by --machine-prices,")?,
             hours: monthly_gauge("hours", "Hours for which machines ran, all together,")?,
             evictions: monthly_gauge("evictions", "Machines that the cloud has taken")?,
-            interrupted: monthly_gauge(
+            interrupted_pod_minutes: monthly_gauge(
                 "interrupted_pod_minutes",
                 "Minutes for which pods had no machine that runs, all together,",
             )?,
@@ -406,19 +408,25 @@ impl MachineMetrics {
         self.cost.set(month.cost());
         self.hours.set(month.hours());
         self.evictions.set(month.evictions as f64);
-        self.interrupted.set(month.interrupted_pod_minutes);
+        self.interrupted_pod_minutes
+            .set(month.interrupted_pod_minutes);
     }
 
     /// Removes all values, because this node no longer leads.
     pub(super) fn reset(&self) {
         self.machines.reset();
-        for gauge in [&self.cost, &self.hours, &self.evictions, &self.interrupted] {
+        for gauge in [
+            &self.cost,
+            &self.hours,
+            &self.evictions,
+            &self.interrupted_pod_minutes,
+        ] {
             gauge.set(0.0);
         }
     }
 }
 
-/// Requests to Ingresses that this node has answered.
+/// Metrics of the Ingress requests that this node has answered.
 #[derive(Clone, Debug)]
 pub struct IngressMetrics {
     requests: IntCounterVec,
@@ -439,16 +447,16 @@ impl IngressMetrics {
         // The smallest bucket fits a response from a backend's cache, and the largest fits a long-polling request.
         let seconds = seconds.buckets(vec![0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0]);
         Ok(Self {
-            requests: registered(registry, IntCounterVec::new(requests, &["code"]))?,
-            seconds: registered(registry, Histogram::with_opts(seconds))?,
+            requests: register_metric(registry, IntCounterVec::new(requests, &["code"]))?,
+            seconds: register_metric(registry, Histogram::with_opts(seconds))?,
         })
     }
 }
 
 impl Observer for IngressMetrics {
-    fn on_answer(&self, code: u16, after: Duration) {
+    fn on_response(&self, code: u16, latency: Duration) {
         self.requests.with_label_values(&[code.to_string()]).inc();
-        self.seconds.observe(after.as_secs_f64());
+        self.seconds.observe(latency.as_secs_f64());
     }
 }
 
@@ -484,7 +492,7 @@ mod tests {
         let registry = Registry::new();
         let metrics = RaftMetrics::new(&registry).unwrap();
         let view = crate::store::Store::new().view();
-        let lags = || {
+        let lag_gauge_count = || {
             let families = registry.gather();
             let lag = families
                 .iter()
@@ -494,9 +502,9 @@ mod tests {
         metrics.observe(0, &status(1, Some(1), &[2, 3]), &view);
         metrics.observe(0, &status(1, None, &[]), &view);
         metrics.observe(0, &status(1, Some(1), &[2, 3]), &view);
-        assert_eq!((metrics.leader_changes.get(), lags()), (1, 2));
+        assert_eq!((metrics.leader_changes.get(), lag_gauge_count()), (1, 2));
         metrics.observe(0, &status(2, Some(1), &[3]), &view);
-        assert_eq!((metrics.leader_changes.get(), lags()), (2, 1));
+        assert_eq!((metrics.leader_changes.get(), lag_gauge_count()), (2, 1));
     }
 
     #[test]
@@ -527,7 +535,7 @@ mod tests {
         let registry = Registry::new();
         let metrics = IngressMetrics::new(&registry).unwrap();
         for code in [200, 404, 200] {
-            metrics.on_answer(code, Duration::from_millis(3));
+            metrics.on_response(code, Duration::from_millis(3));
         }
         let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather());
         let text = text.unwrap();
@@ -536,7 +544,7 @@ mod tests {
             "kagero_ingress_request_duration_seconds_bucket{le=\"0.001\"} 0",
             "kagero_ingress_request_duration_seconds_bucket{le=\"0.005\"} 3",
         ] {
-            assert!(text.contains(line), "{line} in {text}");
+            assert!(text.contains(line), "{line} is missing from {text}");
         }
     }
 }

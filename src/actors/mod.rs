@@ -2,7 +2,7 @@
 //! I/O that the state machine asks for.
 //!
 //! The actors know nothing of HTTP. An actor gets the other actors that it needs as constructor arguments (`Recipient`
-//! or `Addr`), and never looks them up in a registry.
+//! or `Addr`), and never looks them up in Actix's registry.
 
 pub mod account_secrets;
 pub mod api;

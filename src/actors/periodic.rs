@@ -1,4 +1,4 @@
-//! [`every`] and [`every_varying`]: periodic work of an actor.
+//! [`every`] and [`every_varying`] run an actor's periodic work.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use futures::stream::unfold;
 
 use crate::env::timers;
 
-/// Calls `work` once in each `period`, until the actor stops or cancels the returned handle. Unlike actix's
+/// Calls `work` once in each `period`, until the actor stops or the returned handle is cancelled. Unlike actix's
 /// `run_interval`, this timer fires at the same moments as the node's other timers ([`timers`]).
 pub(super) fn every<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
@@ -20,8 +20,8 @@ pub(super) fn every<A: Actor<Context = Context<A>>>(
         timers::sleep(period).await;
         Some(((), ()))
     });
-    let working = fut::wrap_stream(ticks).map(move |(), actor: &mut A, ctx| work(actor, ctx));
-    ctx.spawn(working.finish())
+    let task = fut::wrap_stream(ticks).map(move |(), actor: &mut A, ctx| work(actor, ctx));
+    ctx.spawn(task.finish())
 }
 
 /// Like [`every`], but the period depends on the actor's state. `period` is called now, and after each call of `work`.
@@ -32,7 +32,7 @@ pub(super) fn every_varying<A: Actor<Context = Context<A>>>(
     work: fn(&mut A, &mut Context<A>),
 ) -> VaryingTimer {
     let timer = VaryingTimer::default();
-    timer.set(actor, ctx, period, work);
+    timer.schedule_next_call(actor, ctx, period, work);
     timer
 }
 
@@ -46,7 +46,7 @@ impl VaryingTimer {
         ctx.cancel_future(self.0.get());
     }
 
-    fn set<A: Actor<Context = Context<A>>>(
+    fn schedule_next_call<A: Actor<Context = Context<A>>>(
         &self,
         actor: &A,
         ctx: &mut Context<A>,
@@ -56,7 +56,7 @@ impl VaryingTimer {
         let timer = self.clone();
         let fire = move |actor: &mut A, ctx: &mut Context<A>| {
             work(actor, ctx);
-            timer.set::<A>(actor, ctx, period, work);
+            timer.schedule_next_call::<A>(actor, ctx, period, work);
         };
         let next = ctx.run_later(timers::delay(period(actor)), fire);
         self.0.set(next);

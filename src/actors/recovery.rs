@@ -1,5 +1,5 @@
 //! [`RecoveryCoordinator`] recovers a cluster that lost its majority: it asks all nodes, makes a plan, and carries it
-//! out once a person confirms it.
+//! out once an operator confirms it.
 //!
 //! `raft/recovery.rs` makes the recovery safe. Any node may coordinate, and several nodes may coordinate at once. A
 //! coordinator that dies midway leaves nothing to clean up. A member counts as dead if another process answers in its
@@ -19,16 +19,16 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 use self::automatic::AutoRecovery;
-use super::archive::ownership::{ArchiveOwner, NotOwner};
-use super::archive::{Claim, Listed, Purpose};
+use super::archive::ownership::{ArchiveOwner, OwnershipError};
+use super::archive::{Claim, ListedNode, Purpose};
 use super::epoch::recovery_record;
 use super::membership::cloud;
-use super::membership::joiner::{Adopt, Joiner};
+use super::membership::joiner::{EnterEpoch, Joiner};
 use super::protocol::client::{self, RpcClient, RpcError};
 use super::protocol::errors::stopping;
 use super::protocol::messages::{Recover, Recovery};
 use super::protocol::recovery::{BeginEpoch, MakePromise, Promise, PromiseRefused};
-use super::protocol::registration::nodes;
+use super::protocol::registration::registered_nodes;
 use super::protocol::wire::{Answer, Call, Contact};
 use super::raft::cluster_view::ClusterView;
 use super::raft::peer::RaftPeer;
@@ -66,16 +66,16 @@ const WITNESSES_MAX: usize = 64;
 #[rtype(result = "Result<RecoveryReport, Status>")]
 pub struct GetRecoveryReport;
 
-/// What the coordinator uses.
+/// The actors and services that the coordinator uses. The steps of a recovery are methods of this type.
 #[derive(Clone)]
 pub struct Dependencies {
     /// This incarnation.
     pub id: PeerId,
     /// This node's name and addresses.
     pub contact: Contact,
-    /// Peer addresses that the operator gave.
+    /// The seeds: addresses of other nodes that the operator configured.
     pub seeds: Vec<String>,
-    /// This node's peer.
+    /// This node's Raft peer.
     pub peer: Addr<RaftPeer>,
     /// The session with the leader. On a node without a vote, only this session knows whether there is a leader.
     pub leader_session: Addr<LeaderSession>,
@@ -86,7 +86,7 @@ pub struct Dependencies {
     /// The archive in which the next epoch is claimed, if there is one.
     pub archive_owner: Option<ArchiveOwner>,
     /// This node's view of its cluster.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Provides the timestamps for the stored description of the recovery.
     pub clock: Rc<dyn Clock>,
     /// Provides the random UIDs for the stored description of the recovery.
@@ -97,7 +97,7 @@ pub struct Dependencies {
     pub unattended: bool,
 }
 
-/// The actor.
+/// The actor that plans recoveries and carries them out.
 pub struct RecoveryCoordinator {
     deps: Dependencies,
     /// Whether a confirmed recovery is being carried out.
@@ -106,7 +106,7 @@ pub struct RecoveryCoordinator {
 }
 
 impl RecoveryCoordinator {
-    /// An idle actor.
+    /// Creates the actor.
     pub fn new(deps: Dependencies) -> Self {
         Self {
             deps,
@@ -132,9 +132,9 @@ impl Handler<GetRecoveryReport> for RecoveryCoordinator {
     fn handle(&mut self, _: GetRecoveryReport, _: &mut Self::Context) -> Self::Result {
         let (deps, is_busy) = (self.deps.clone(), self.is_busy);
         Box::pin(async move {
-            let own = deps.own_report().await?;
+            let report = deps.own_report().await?;
             let recovers = is_busy;
-            Ok(RecoveryReport { recovers, ..own })
+            Ok(RecoveryReport { recovers, ..report })
         })
     }
 }
@@ -147,13 +147,17 @@ impl Handler<Recover> for RecoveryCoordinator {
             let error = conflict("this node already coordinates a recovery");
             return Box::pin(async { Err(error) }.into_actor(self));
         }
-        let confirmed = recover.confirm.is_some();
-        self.is_busy = confirmed;
+        let is_confirmed = recover.confirm.is_some();
+        self.is_busy = is_confirmed;
         let recovery = self.deps.clone().recover(recover);
-        Box::pin(recovery.into_actor(self).map(move |result, recoverer, _| {
-            recoverer.is_busy &= !confirmed;
-            result
-        }))
+        Box::pin(
+            recovery
+                .into_actor(self)
+                .map(move |result, coordinator, _| {
+                    coordinator.is_busy &= !is_confirmed;
+                    result
+                }),
+        )
     }
 }
 
@@ -173,7 +177,7 @@ impl RecoveryAnswers {
             .as_ref()
             .map(|summary| &summary.configuration);
         let mut addresses = BTreeSet::new();
-        for (id, contact) in configuration.into_iter().flat_map(contacts) {
+        for (id, contact) in configuration.into_iter().flat_map(decode_contacts) {
             addresses.insert(contact.address.clone());
             self.contacts.insert(id, contact);
         }
@@ -182,7 +186,7 @@ impl RecoveryAnswers {
     }
 
     /// The members that are listed in a report, but have not answered themselves.
-    fn silent_members(&self) -> impl Iterator<Item = (PeerId, Listed)> {
+    fn silent_members(&self) -> impl Iterator<Item = (PeerId, ListedNode)> {
         let silent = self
             .contacts
             .iter()
@@ -216,7 +220,7 @@ impl Dependencies {
         self.ensure_dead(silent.collect(), &answers).await?;
         let processes = answers.contacts.iter();
         let processes = processes
-            .map(|(id, contact)| (*id, process(contact)))
+            .map(|(id, contact)| (*id, process_of(contact)))
             .collect();
         let plan = plan_recovery(self.id, &answers.reports, &processes, &gone, &request.dead);
         let mut plan = plan.map_err(|refused| conflict(refused.to_string()))?;
@@ -258,8 +262,10 @@ impl Dependencies {
             return Ok(());
         };
         let epoch = archive_owner.next_recovery_epoch(plan);
-        let limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
-        plan.epoch = timeout(limit, epoch).await.map_err(archive_timeout)??;
+        let time_limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
+        plan.epoch = timeout(time_limit, epoch)
+            .await
+            .map_err(archive_timeout)??;
         Ok(())
     }
 
@@ -280,15 +286,15 @@ impl Dependencies {
             seeds: self.seeds.iter().cloned().collect(),
             time: time::text(self.clock.wall()),
         };
-        let limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
-        let claimed = timeout(limit, archive_owner.claim_recovery(&claim)).await;
+        let time_limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
+        let claimed = timeout(time_limit, archive_owner.claim_recovery(&claim)).await;
         claimed
             .map_err(archive_timeout)?
             .map_err(|error| match error {
-                NotOwner::Archive(error) => {
+                OwnershipError::Archive(error) => {
                     Status::unavailable(format!("no recovery was started: {error}"))
                 }
-                NotOwner::ClaimRefused(refused) => conflict(refused.to_string()),
+                OwnershipError::ClaimRefused(refused) => conflict(refused.to_string()),
             })
     }
 
@@ -311,7 +317,7 @@ impl Dependencies {
         });
         Ok(RecoveryReport {
             id: self.id,
-            process: process(&self.contact),
+            process: process_of(&self.contact),
             contact: self.contact.encode(),
             recovers: false,
             summary,
@@ -325,12 +331,12 @@ impl Dependencies {
         extra_addresses: impl Iterator<Item = String>,
     ) -> Result<RecoveryAnswers, Status> {
         let mut collected = RecoveryAnswers::default();
-        let own = self.contact.address.clone();
-        let mut to_ask = collected.add_report(own.clone(), self.own_report().await?);
+        let own_address = self.contact.address.clone();
+        let mut to_ask = collected.add_report(own_address.clone(), self.own_report().await?);
         to_ask.extend(self.seeds.iter().cloned());
         to_ask.extend(self.witness_addresses()?);
         to_ask.extend(extra_addresses);
-        let mut asked = BTreeSet::from([own]);
+        let mut asked = BTreeSet::from([own_address]);
         for _ in 0..ROUNDS_MAX {
             to_ask.retain(|address| asked.insert(address.clone()));
             let requests = to_ask.iter().map(|address| self.get_report(address));
@@ -346,16 +352,16 @@ impl Dependencies {
         Ok(collected)
     }
 
-    /// Nodes that may be in contact with a leader even if no known member is. Nodes marked as ready come first.
+    /// The addresses of the witnesses: nodes that may have a leader even if no known member has. Ready nodes come
+    /// first.
     ///
-    /// Fails if this node has no replica. A node without a replica was removed from the cluster, and cannot verify that
-    /// there is no leader.
+    /// Fails if this node has no replica. Such a node is not a member, and cannot verify that there is no leader.
     fn witness_addresses(&self) -> Result<Vec<String>, Status> {
-        let known = self.known.borrow();
+        let cluster_view = self.cluster_view.borrow();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
-        let known = known.as_ref().ok_or_else(no_replica)?;
-        let contacts =
-            nodes(&known.view).map(|(node, _, contact)| (!is_ready(&node), contact.address));
+        let cluster_view = cluster_view.as_ref().ok_or_else(no_replica)?;
+        let contacts = registered_nodes(&cluster_view.view)
+            .map(|(node, _, contact)| (!is_ready(&node), contact.address));
         let mut contacts: Vec<_> = contacts.collect();
         contacts.sort();
         let addresses = contacts.into_iter().map(|(_, address)| address);
@@ -412,13 +418,10 @@ impl Dependencies {
                 ))
             })
         });
-        let promised: Result<BTreeMap<_, _>, _> = join_all(requests).await.into_iter().collect();
-        let promised = promised?;
-        let winner_position = promised[&plan.winner];
-        if promised
-            .values()
-            .any(|position| *position > winner_position)
-        {
+        let log_ends: Result<BTreeMap<_, _>, _> = join_all(requests).await.into_iter().collect();
+        let log_ends = log_ends?;
+        let winner_position = log_ends[&plan.winner];
+        if log_ends.values().any(|end| *end > winner_position) {
             return Err(conflict(
                 "a log grew while the survivors were asked; no recovery was started, try again",
             ));
@@ -440,7 +443,7 @@ impl Dependencies {
             .await
         {
             Ok(Answer::Promised(position)) => Ok(position),
-            Ok(other) => Err(unexpected(&other)),
+            Ok(other) => Err(unexpected_answer(&other)),
             Err(RpcError::Refused(status)) => Err(status),
             Err(error) => Err(Status::unavailable(error.to_string())),
         }
@@ -474,7 +477,7 @@ impl Dependencies {
             .await
         {
             Ok(Answer::Begun(revision)) => Ok(revision),
-            Ok(other) => Err(unexpected(&other)),
+            Ok(other) => Err(unexpected_answer(&other)),
             Err(RpcError::Refused(status)) => Err(status),
             Err(RpcError::Lost(reason)) => Err(Status::new(
                 504,
@@ -528,11 +531,11 @@ pub(super) async fn begin_locally(
     ensure_no_leader(leader_session, cluster.id).await?;
     let revision = peer.send(begin).await.map_err(|_| stopping())?;
     let revision = revision.map_err(|refused| conflict(refused.to_string()))?;
-    joiner.do_send(Adopt(cluster));
+    joiner.do_send(EnterEpoch(cluster));
     Ok(revision)
 }
 
-/// An error that is shown to the operator as it is.
+/// An error whose message is shown to the operator unchanged.
 fn conflict(message: impl Into<String>) -> Status {
     Status::new(409, "Conflict", message)
 }
@@ -546,11 +549,11 @@ fn archive_timeout(_: Elapsed) -> Status {
     ))
 }
 
-fn unexpected(answer: &Answer) -> Status {
+fn unexpected_answer(answer: &Answer) -> Status {
     Status::internal(format!("a node sent the wrong kind of answer: {answer:?}"))
 }
 
-fn process(contact: &Contact) -> ProcessInfo {
+fn process_of(contact: &Contact) -> ProcessInfo {
     ProcessInfo {
         name: contact.name.clone(),
         machine: contact.machine_id.clone(),
@@ -559,7 +562,7 @@ fn process(contact: &Contact) -> ProcessInfo {
 }
 
 /// The members' contacts. A contact that cannot be decoded is skipped, because this version cannot reach that node.
-fn contacts(configuration: &Configuration) -> impl Iterator<Item = (PeerId, Contact)> {
+fn decode_contacts(configuration: &Configuration) -> impl Iterator<Item = (PeerId, Contact)> {
     configuration
         .contacts
         .iter()
@@ -576,7 +579,7 @@ mod tests {
         let (mut answers, worker) = (RecoveryAnswers::default(), contact(4));
         let report = RecoveryReport {
             id: PeerId(1),
-            process: process(&worker),
+            process: process_of(&worker),
             contact: worker.encode(),
             recovers: false,
             summary: None,

@@ -8,8 +8,8 @@
 //!
 //! ```ignore
 //! let mut services = Objects::<Service>::new("services");
-//! while let Some(news) = replica.next().await {
-//!     for key in services.update(&news) {
+//! while let Some(state_update) = replica.next().await {
+//!     for key in services.update(&state_update) {
 //!         // `services.get(&key)` is new, has changed, or is gone
 //!     }
 //! }
@@ -36,7 +36,7 @@ const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
 const BATCH_OBJECTS_MAX: usize = 100;
 const BATCH_BYTES_MAX: usize = 128 << 10;
 
-impl News {
+impl StateUpdate {
     /// The changed keys with their records; `None` if all of the state is new to the reader.
     pub fn changes(&self) -> Option<&BTreeMap<String, Option<Record>>> {
         self.changes.as_ref()
@@ -56,23 +56,23 @@ impl News {
 ///
 /// While the node has no state there are no updates, and a reader keeps its previous data.
 pub struct Replica {
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The state that `follow.rs` receives, for a node that is not a member.
-    followed: Option<watch::Receiver<Option<View>>>,
-    /// Whether `last_view` came from `followed`.
-    was_followed: bool,
-    /// The state in the last [`News`]. The next state is compared with it to find the changes. `None` before the first
+    partial_state: Option<watch::Receiver<Option<View>>>,
+    /// Whether `last_view` came from `partial_state`.
+    was_partial: bool,
+    /// The state in the last [`StateUpdate`]. The next state is compared with it to find the changes. `None` before the first
     /// update, and after a time in which the node had no state.
     last_view: Option<View>,
     /// The key of this process's Node, and this process's incarnation. If set, states that do not yet contain this
     /// registration are skipped.
     registration: Option<(String, PeerId)>,
-    /// Whether the registration has appeared in a state from the current source (`known` or `followed`).
+    /// Whether the registration has appeared in a state from the current source (`cluster_view` or `partial_state`).
     is_registered: bool,
 }
 
 /// An update for a reader: the newest state, and its changes since the previous update.
-pub struct News {
+pub struct StateUpdate {
     /// The newest state.
     pub view: View,
     /// The changed keys with their records; `None` if all of the state is new to the reader.
@@ -80,12 +80,12 @@ pub struct News {
 }
 
 impl Replica {
-    /// Reads what the node's Raft peer publishes.
-    pub fn new(known: watch::Receiver<Option<ClusterView>>) -> Self {
+    /// Creates a reader of the state that the node's Raft peer publishes.
+    pub fn new(cluster_view: watch::Receiver<Option<ClusterView>>) -> Self {
         Self {
-            known,
-            followed: None,
-            was_followed: false,
+            cluster_view,
+            partial_state: None,
+            was_partial: false,
             last_view: None,
             registration: None,
             is_registered: false,
@@ -94,9 +94,9 @@ impl Replica {
 
     /// Sets the state to read while the node is not a member.
     #[must_use]
-    pub fn or(self, followed: watch::Receiver<Option<View>>) -> Self {
+    pub fn with_fallback(self, partial_state: watch::Receiver<Option<View>>) -> Self {
         Self {
-            followed: Some(followed),
+            partial_state: Some(partial_state),
             ..self
         }
     }
@@ -118,37 +118,41 @@ impl Replica {
         };
         let node = view
             .get(key)
-            .and_then(|record| registration::node(&record.value));
-        self.is_registered = node.is_some_and(|(_, registered, _)| registered == *id);
+            .and_then(|record| registration::decode_registered_node(&record.value));
+        self.is_registered = node.is_some_and(|(_, incarnation, _)| incarnation == *id);
         !self.is_registered
     }
 
-    /// Returns the newest state, and whether it comes from `followed`.
+    /// Returns the newest state, and whether it comes from `partial_state`.
     fn newest(&mut self) -> (Option<View>, bool) {
-        let known = self.known.borrow_and_update();
-        let own = known.as_ref().map(|known| known.view.clone());
-        match &mut self.followed {
-            Some(followed) if own.is_none() => (followed.borrow_and_update().clone(), true),
-            _ => (own, false),
+        let cluster_view = self.cluster_view.borrow_and_update();
+        let whole_state = cluster_view
+            .as_ref()
+            .map(|cluster_view| cluster_view.view.clone());
+        match &mut self.partial_state {
+            Some(partial_state) if whole_state.is_none() => {
+                (partial_state.borrow_and_update().clone(), true)
+            }
+            _ => (whole_state, false),
         }
     }
 
     /// Waits for a change. `None` if the node stops.
     async fn changed(&mut self) -> Option<()> {
-        let Some(followed) = &mut self.followed else {
-            return self.known.changed().await.ok();
+        let Some(partial_state) = &mut self.partial_state else {
+            return self.cluster_view.changed().await.ok();
         };
         tokio::select! {
-            changed = self.known.changed() => changed.ok(),
-            changed = followed.changed() => changed.ok(),
+            changed = self.cluster_view.changed() => changed.ok(),
+            changed = partial_state.changed() => changed.ok(),
         }
     }
 
     /// Waits until the state differs from the previous update. Returns `None` if the node stops.
-    pub async fn next(&mut self) -> Option<News> {
+    pub async fn next(&mut self) -> Option<StateUpdate> {
         loop {
-            let (view, is_followed) = self.newest();
-            if std::mem::replace(&mut self.was_followed, is_followed) != is_followed {
+            let (view, is_partial) = self.newest();
+            if std::mem::replace(&mut self.was_partial, is_partial) != is_partial {
                 // The revisions of the two sources are not comparable.
                 (self.last_view, self.is_registered) = (None, false);
             }
@@ -166,7 +170,7 @@ impl Replica {
                             .map(|(key, record)| (key.to_owned(), record.cloned()))
                             .collect()
                     });
-                    return Some(News { view, changes });
+                    return Some(StateUpdate { view, changes });
                 }
                 Some(_) => {}
                 // Drop the last state, so that a whole outdated state does not stay in memory.
@@ -180,8 +184,8 @@ impl Replica {
 
 /// The objects of one kind, decoded. The type `T` needs to declare only the fields that the reader uses.
 ///
-/// Invariant: `objects` matches the objects under `prefix` in the last [`News`]. The exception is an object that cannot be
-/// decoded: such an object keeps its last readable value.
+/// Invariant: `objects` matches the objects under `prefix` in the last [`StateUpdate`]. The exception is an object that
+/// cannot be decoded: such an object keeps its last readable value.
 #[derive(Debug)]
 pub struct Objects<T> {
     prefix: &'static str,
@@ -198,9 +202,9 @@ impl<T: DeserializeOwned> Objects<T> {
     }
 
     /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
-    pub fn update(&mut self, news: &News) -> BTreeSet<ObjectKey> {
+    pub fn update(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
         let prefix = format!("{}/", self.prefix);
-        let found = self.changed_records(news, &prefix).into_iter();
+        let found = self.changed_records(state_update, &prefix).into_iter();
         found
             .filter_map(|(key, record)| self.set(key, record))
             .collect()
@@ -208,11 +212,11 @@ impl<T: DeserializeOwned> Objects<T> {
 
     /// Like [`Self::update`], but yields to other tasks regularly. Use it for kinds that users can write, which may have
     /// thousands of objects, or large ones.
-    pub async fn update_yielding(&mut self, news: &News) -> BTreeSet<ObjectKey> {
+    pub async fn update_yielding(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
         let mut changed = BTreeSet::new();
         let prefix = format!("{}/", self.prefix);
         let (mut count, mut bytes) = (0, 0);
-        for (key, record) in self.changed_records(news, &prefix) {
+        for (key, record) in self.changed_records(state_update, &prefix) {
             count += 1;
             bytes += record.map_or(0, |record| record.value.len());
             if count == BATCH_OBJECTS_MAX || bytes >= BATCH_BYTES_MAX {
@@ -224,17 +228,18 @@ impl<T: DeserializeOwned> Objects<T> {
         changed
     }
 
-    /// The records that may differ from the known objects, in order.
+    /// The records that may differ from the decoded objects, by key. `None` means that the object was deleted.
     fn changed_records<'a>(
         &self,
-        news: &'a News,
+        state_update: &'a StateUpdate,
         prefix: &'a str,
     ) -> BTreeMap<ObjectKey, Option<&'a Record>> {
-        let Some(changes) = &news.changes else {
-            let known = self.objects.keys().map(|key| (key.clone(), None));
-            let found = news.view.range(prefix);
+        let Some(changes) = &state_update.changes else {
+            // Each stored key first counts as deleted. The keys that still exist then overwrite these entries.
+            let old_keys = self.objects.keys().map(|key| (key.clone(), None));
+            let found = state_update.view.range(prefix);
             let found = found.filter_map(|(key, record)| Some((split_key(key)?.1, Some(record))));
-            return known.chain(found).collect();
+            return old_keys.chain(found).collect();
         };
         let changes = changes.range(prefix.to_owned()..);
         changes
@@ -248,7 +253,7 @@ impl<T: DeserializeOwned> Objects<T> {
         let Some(record) = record else {
             return self.objects.remove(&key).map(|_| key);
         };
-        // Revisions are unique, so the object has not changed.
+        // Each write has its own revision, so an object with the same revision has not changed.
         if self.objects.get(&key).map(|(revision, _)| *revision) == Some(record.mod_revision) {
             return None;
         }
@@ -288,24 +293,24 @@ mod tests {
     use crate::store::Store;
 
     #[derive(Debug, Deserialize)]
-    struct Colour {
+    struct Thing {
         colour: String,
     }
 
     /// A test node: its store, its `Replica`, and the objects that an actor has decoded from the replica.
     struct Node {
         store: Store,
-        known: watch::Sender<Option<ClusterView>>,
+        cluster_view: watch::Sender<Option<ClusterView>>,
         replica: Replica,
-        things: Objects<Colour>,
+        things: Objects<Thing>,
     }
 
     impl Node {
         fn new() -> Self {
-            let (known, reader) = watch::channel(None);
+            let (cluster_view, reader) = watch::channel(None);
             Self {
                 store: Store::new(),
-                known,
+                cluster_view,
                 replica: Replica::new(reader),
                 things: Objects::new("things.example"),
             }
@@ -317,13 +322,13 @@ mod tests {
 
         fn publish(&self) {
             let published = store::published(&self.store, PeerId(1), Role::Follower);
-            self.known.send_replace(Some(published));
+            self.cluster_view.send_replace(Some(published));
         }
 
         /// Waits for the next update. Returns the keys that changed, and the colours of all objects.
         async fn read(&mut self) -> (Vec<String>, Vec<String>) {
-            let news = self.replica.next().await.unwrap();
-            let changed = self.things.update(&news);
+            let state_update = self.replica.next().await.unwrap();
+            let changed = self.things.update(&state_update);
             let colours = self.things.iter().map(|(_, thing)| thing.colour.clone());
             (
                 changed.iter().map(ToString::to_string).collect(),
@@ -348,18 +353,18 @@ mod tests {
         };
         let mut newest = Store::new();
         store::write(&mut newest, "nodes//n1", Some(&register(2)));
-        let (_follower, followed) = watch::channel(Some(newest.view()));
+        let (_sender, partial_state) = watch::channel(Some(newest.view()));
         let mut node = Node::new();
         node.replica = node
             .replica
-            .or(followed)
+            .with_fallback(partial_state)
             .after_registration("n1", PeerId(2));
         assert!(node.replica.next().await.is_some());
-        for (id, is_read) in [(1, false), (2, true)] {
+        for (id, should_be_read) in [(1, false), (2, true)] {
             node.write("nodes//n1", Some(&register(id)));
             node.publish();
             let read = tokio::time::timeout(Duration::from_secs(1), node.replica.next()).await;
-            assert_eq!(read.is_ok(), is_read, "incarnation {id}");
+            assert_eq!(read.is_ok(), should_be_read, "incarnation {id}");
         }
     }
 
@@ -397,7 +402,7 @@ mod tests {
         node.write("things.example/a/two", Some(r#"{"colour": "blue"}"#));
         node.publish();
         node.read().await;
-        node.known.send_replace(None);
+        node.cluster_view.send_replace(None);
         let waiting = tokio::time::timeout(Duration::from_secs(60), node.replica.next()).await;
         assert!(waiting.is_err(), "there is nothing to read");
         assert_eq!(

@@ -12,7 +12,7 @@ use actix::prelude::*;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::api::logs::answer_log;
+use super::api::logs::serve_log;
 use super::api::store_service::{
     DescribeForwarded, GetClusterView, MeasureForwarded, StoreService,
 };
@@ -22,7 +22,7 @@ use super::membership::admission::Admit;
 use super::membership::formation::VETO_CODE;
 use super::membership::joiner::{Form, FormRefused, GetJoinState, JoinState, Joiner};
 use super::membership::voters::Membership;
-use super::membership::workers::WorkerDesk;
+use super::membership::workers::WorkerService;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::commit::Commit;
 use super::protocol::dial::{AcceptedConnection, greet_with_budget};
@@ -36,7 +36,7 @@ use super::protocol::wire::{
 use super::raft::cluster_view::ClusterView;
 use super::raft::peer::{EnvelopesReceived, PeerIntroduced, Propose, RaftPeer};
 use super::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
-use super::registry::desk::ImageDesk;
+use super::registry::desk::ImageService;
 use super::worker::agent::NodeAgent;
 use super::worker::session::{
     GetCurrentLeader, LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded,
@@ -44,7 +44,7 @@ use super::worker::session::{
 };
 use crate::env::crowd::ConnectionLimiter;
 use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
-use crate::env::network::{Listener, Remote, Speaker};
+use crate::env::network::{Listener, PeerRole, Remote};
 use crate::raft::{ClusterId, PeerId};
 use crate::resource::Status;
 
@@ -52,7 +52,7 @@ use crate::resource::Status;
 const FORWARD_JOIN_TIMEOUT_MS: u64 = 4_000;
 /// The timeout for the outcome of a commit. The node that sent it does not wait longer than this.
 const COMMIT_TIMEOUT_MS: u64 = 10_000;
-/// Pause after a failed accept, so that the loop does not spin. File descriptors may be used up.
+/// The pause after a failed accept, so that the loop does not spin, for example while no file descriptor is free.
 const ACCEPT_DELAY_MS: u64 = 100;
 
 /// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Further connections wait
@@ -79,29 +79,29 @@ pub struct PeerRouter {
     pub id: PeerId,
     /// This node's name and addresses.
     pub contact: Contact,
-    /// The Raft core.
+    /// This node's Raft peer.
     pub peer: Addr<RaftPeer>,
-    /// Reads and writes.
+    /// Serves reads and writes of the state.
     pub store_service: Addr<StoreService>,
     /// Admits new nodes.
     pub membership: Addr<Membership>,
     /// Bootstraps or joins the cluster.
     pub joiner: Addr<Joiner>,
-    /// Recovery from a lost majority.
-    pub recoverer: Addr<RecoveryCoordinator>,
-    /// Asks other nodes.
+    /// Coordinates the recovery from a lost majority.
+    pub recovery_coordinator: Addr<RecoveryCoordinator>,
+    /// Sends requests to other nodes.
     pub rpc_client: Addr<RpcClient>,
     /// This node's session with its leader.
     pub leader_session: Addr<LeaderSession>,
     /// Runs the containers.
     pub agent: Addr<NodeAgent>,
     /// Serves nodes without the cluster's secret.
-    pub desk: WorkerDesk,
+    pub workers: WorkerService,
     /// Serves pushed images.
-    pub images: ImageDesk,
+    pub images: ImageService,
 }
 
-/// Accepts connections for ever.
+/// Accepts connections from other nodes. Never returns.
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
@@ -112,16 +112,16 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
             Ok((
                 stream,
                 Remote {
-                    address, speaker, ..
+                    address, peer_role, ..
                 },
             )) => {
-                if !has_slot(&speaker, slots.available_permits()) {
+                if !has_slot(&peer_role, slots.available_permits()) {
                     tracing::debug!(%address, "closed a connection to the peer port: the remaining slots are reserved for members");
                     continue;
                 }
                 let (peer_router, budget) = (peer_router.clone(), budget.clone());
-                let is_stranger = speaker == Speaker::Stranger;
-                let is_member = speaker == Speaker::Member;
+                let is_stranger = peer_role == PeerRole::Stranger;
+                let is_member = peer_role == PeerRole::Member;
                 let task = async move {
                     let _slot = slot;
                     match greet_with_budget(stream, &budget).await {
@@ -131,24 +131,24 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                             from,
                         }) => {
                             if !is_member {
-                                inbox.limit(UNTRUSTED_FRAME_BYTES_MAX);
+                                inbox.limit_frame_size(UNTRUSTED_FRAME_BYTES_MAX);
                             }
                             if let Some(introduction) = from.filter(|_| is_member) {
                                 peer_router.peer.do_send(PeerIntroduced(introduction));
                             }
-                            let desk = peer_router.desk.clone();
-                            let role = desk.role(&speaker);
+                            let worker_service = peer_router.workers.clone();
+                            let role = worker_service.role(&peer_role);
                             let conversation = async {
                                 if role == Role::Stranger {
-                                    return answer_once(&outbox, inbox, peer_router, &speaker)
+                                    return answer_once(&outbox, inbox, peer_router, &peer_role)
                                         .await;
                                 }
-                                let remote = (address, &speaker, role);
+                                let remote = (address, &peer_role, role);
                                 serve_connection(outbox, inbox, peer_router, remote).await;
                             };
                             tokio::select! {
                                 () = conversation => {}
-                                () = desk.until_role_changes(&speaker, role) => {}
+                                () = worker_service.until_role_changes(&peer_role, role) => {}
                             }
                         }
                         // Debug level only. Otherwise any client could flood the log, and journald would drop important lines.
@@ -174,11 +174,12 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
 }
 
 /// Whether a new connection is accepted while `free_slots` connection slots are left.
-fn has_slot(speaker: &Speaker, free_slots: usize) -> bool {
-    *speaker == Speaker::Member || free_slots >= CONNECTIONS_RESERVED
+fn has_slot(peer_role: &PeerRole, free_slots: usize) -> bool {
+    *peer_role == PeerRole::Member || free_slots >= CONNECTIONS_RESERVED
 }
 
-/// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version or a foreign client.
+/// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version, or a client that is
+/// not a Kagero node.
 fn log_disconnect(error: &ConnectionError, address: SocketAddr) {
     if error.is_protocol_error() {
         tracing::warn!(%address, %error, "closed a connection to the peer port: it sent data that no node of this version sends");
@@ -192,26 +193,27 @@ async fn answer_once(
     outbox: &Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
     peer_router: PeerRouter,
-    speaker: &Speaker,
+    peer_role: &PeerRole,
 ) {
     if let Some(Ok(FromDialler::Call { id, call })) = inbox.next().await {
         let answer = match call.required_role() {
-            Role::Stranger => peer_router.answer(call, speaker).await,
-            Role::Worker | Role::Member => Err(not_allowed(speaker)),
+            Role::Stranger => peer_router.answer(call, peer_role).await,
+            Role::Worker | Role::Member => Err(not_allowed(peer_role)),
         };
         reply(outbox, id, answer).await;
     }
 }
 
-/// Serves one connection until it ends.
+/// Serves one connection until it ends. `peer_role` comes from the certificate. `role` also takes revocations into
+/// account.
 async fn serve_connection(
     outbox: Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
     peer_router: PeerRouter,
-    (address, speaker, role): (SocketAddr, &Speaker, Role),
+    (address, peer_role, role): (SocketAddr, &PeerRole, Role),
 ) {
     let outbox = Rc::new(outbox);
-    let calls = Arc::new(Semaphore::new(CALLS_MAX));
+    let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
     let (closed, mut has_warned) = (Rc::new(Notify::new()), false);
     let (leader_session, mut session_id) = (peer_router.leader_session.clone(), None);
     loop {
@@ -225,7 +227,7 @@ async fn serve_connection(
                 let Some(id) = on_refused_frame(&frame, address, &mut has_warned) else {
                     break;
                 };
-                reply(&outbox, id, Err(not_allowed(speaker))).await;
+                reply(&outbox, id, Err(not_allowed(peer_role))).await;
             }
             // Wait until the Raft peer has accepted the envelopes. This slows down a sender that is too fast.
             Some(Ok(FromDialler::Raft(envelopes))) => {
@@ -234,12 +236,12 @@ async fn serve_connection(
             }
             Some(Ok(FromDialler::Call { id, call })) => {
                 let permits = permits_for(&call, role);
-                let slot = calls.clone().acquire_many_owned(permits).await;
+                let slot = call_permits.clone().acquire_many_owned(permits).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
-                let speaker = speaker.clone();
+                let peer_role = peer_role.clone();
                 tokio::task::spawn_local(async move {
                     let _slot = slot;
-                    reply(&outbox, id, peer_router.answer(call, &speaker).await).await;
+                    reply(&outbox, id, peer_router.answer(call, &peer_role).await).await;
                 });
             }
             Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
@@ -257,14 +259,14 @@ async fn serve_connection(
                 });
             }
             Some(Ok(FromDialler::ReadLog(open))) => {
-                return answer_log(peer_router.agent.recipient(), open, &outbox, &mut inbox).await;
+                return serve_log(peer_router.agent.recipient(), open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::Stream(ToPod::Open(open)))) => {
                 let agent = peer_router.agent.recipient();
                 return serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::Follow)) => {
-                return serve_follower(peer_router.desk, &outbox, &mut inbox).await;
+                return serve_follower(peer_router.workers, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::LogTaken(_) | FromDialler::Stream(_))) | None => break,
             Some(Err(error)) => break log_disconnect(&error, address),
@@ -320,7 +322,7 @@ fn session_opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<Se
         to,
         leader,
         pod_range,
-        answers,
+        outbox: answers,
     })
 }
 
@@ -341,11 +343,8 @@ async fn send_to_leader(
     outbox: Rc<Outbox<FromListener>>,
     closed: Rc<Notify>,
 ) {
-    while let Some(reply_frame) = queued.recv().await {
-        if let Err(error) = outbox
-            .send_when_ready(&FromListener::Link(reply_frame))
-            .await
-        {
+    while let Some(message) = queued.recv().await {
+        if let Err(error) = outbox.send_when_ready(&FromListener::Link(message)).await {
             tracing::debug!(%error, "the session with the leader broke");
             break;
         }
@@ -357,9 +356,9 @@ fn stopping(_: MailboxError) -> Status {
     errors::stopping()
 }
 
-fn not_allowed(speaker: &Speaker) -> Status {
-    let reason = match speaker {
-        Speaker::Worker(worker) => format!(
+fn not_allowed(peer_role: &PeerRole) -> Status {
+    let reason = match peer_role {
+        PeerRole::Worker(worker) => format!(
             "the node {:?} or its token {:?} was revoked, its certificate has ended, or it asked for what only nodes with the \
              cluster's secret may have",
             worker.node, worker.token
@@ -378,14 +377,14 @@ fn form_error(refused: FormRefused) -> Status {
 }
 
 impl PeerRouter {
-    async fn answer(mut self, call: Call, speaker: &Speaker) -> Result<Answer, Status> {
-        self.desk.wait_for_turn(speaker).await;
+    async fn answer(mut self, call: Call, peer_role: &PeerRole) -> Result<Answer, Status> {
+        self.workers.wait_for_turn(peer_role).await;
         match call {
-            Call::GetCertificate(request) => self.desk.issue_certificate(speaker, &request),
-            Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),
+            Call::GetCertificate(request) => self.workers.issue_certificate(peer_role, &request),
+            Call::GetTokens(pod) => self.workers.issue_pod_tokens(peer_role, &pod),
             Call::GetPodCertificate(call) => {
                 let submit = self.store_service.recipient();
-                let verdict = self.desk.pod_certificate(speaker, &call, submit).await;
+                let verdict = self.workers.pod_certificate(peer_role, &call, submit).await;
                 verdict.map(Answer::PodCertificate)
             }
             Call::Image(call) => self.images.answer(call).await.map(Answer::Image),
@@ -407,7 +406,7 @@ impl PeerRouter {
                 again,
                 forward,
             } => {
-                let contact = WorkerDesk::trusted_contact(speaker, contact, &self.contact)?;
+                let contact = WorkerService::trusted_contact(peer_role, contact, &self.contact)?;
                 let admit = Admit { id, contact, again };
                 self.join(admit, forward).await.map(Answer::Joined)
             }
@@ -427,7 +426,7 @@ impl PeerRouter {
             }
             Call::GetRecoveryReport => {
                 let report = self
-                    .recoverer
+                    .recovery_coordinator
                     .send(GetRecoveryReport)
                     .await
                     .map_err(stopping)?;
@@ -448,8 +447,8 @@ impl PeerRouter {
     }
 
     async fn commit(&self, commit: Commit) -> Result<Answer, Status> {
-        // A former leader may learn the outcomes much later than the new leader. After the timeout, the caller can ask the
-        // new leader.
+        // If this node loses its leadership, it may learn the outcomes much later than the new leader. After the
+        // timeout, the caller can ask the new leader.
         let limit = Duration::from_millis(COMMIT_TIMEOUT_MS);
         let outcomes = timeout(limit, self.peer.send(Propose::from(commit))).await;
         let outcomes = outcomes.ok().and_then(Result::ok);
@@ -464,15 +463,15 @@ impl PeerRouter {
             called,
             bootstraps,
         } = self.joiner.send(GetJoinState).await.map_err(stopping)?;
-        let known = self
+        let cluster_view = self
             .store_service
             .send(GetClusterView)
             .await
             .map_err(stopping)?;
-        let leader = known
+        let leader = cluster_view
             .as_ref()
-            .and_then(|known| known.contact(known.soft_state.leader?));
-        let contacts = known.iter().flat_map(ClusterView::contacts);
+            .and_then(|view| view.contact(view.soft_state.leader?));
+        let contacts = cluster_view.iter().flat_map(ClusterView::contacts);
         let (apis, replicas) = contacts
             .map(|contact| (contact.api, contact.address))
             .unzip();
@@ -484,8 +483,8 @@ impl PeerRouter {
             .await
             .map_err(stopping)?;
         let session = session.filter(|session| !session.address.is_empty());
-        let leader_view = known.as_ref().filter(|known| known.soft_state.leads);
-        let members = leader_view.map(|known| &known.soft_state.configuration.contacts);
+        let view_if_leading = cluster_view.as_ref().filter(|view| view.soft_state.leads);
+        let members = view_if_leading.map(|view| &view.soft_state.configuration.contacts);
         Ok(Identity {
             id: self.id,
             contact: self.contact.clone(),
@@ -553,8 +552,8 @@ mod tests {
 
     #[test]
     fn the_last_slots_are_reserved_for_members() {
-        assert!(has_slot(&Speaker::Member, 0));
-        assert!(has_slot(&Speaker::Stranger, CONNECTIONS_RESERVED));
-        assert!(!has_slot(&Speaker::Stranger, CONNECTIONS_RESERVED - 1));
+        assert!(has_slot(&PeerRole::Member, 0));
+        assert!(has_slot(&PeerRole::Stranger, CONNECTIONS_RESERVED));
+        assert!(!has_slot(&PeerRole::Stranger, CONNECTIONS_RESERVED - 1));
     }
 }

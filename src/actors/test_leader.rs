@@ -1,4 +1,5 @@
-//! [`TestLeader`] commits submitted requests to a real store through the real write path, and notifies its followers.
+//! [`TestLeader`] commits submitted requests to a real store through the real write path, and notifies the subscribed
+//! actors.
 //!
 //! It has no consensus. Tests can inject faults: reject or delay requests, delay replies, or withhold changes.
 
@@ -17,12 +18,12 @@ use super::leader::informer::{
     CacheBegan, CacheChanged, CacheEnded, CacheGrew, CacheReader, Informer,
 };
 use super::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::resource::cache::nodes::REGISTRAR;
 use crate::resource::cache::split_key;
 use crate::resource::kinds::registry::kinds;
 use crate::resource::{
-    Deletion, Options, PatchType, PodSecurity, Reply, Request, Stamp, Status, Verb, plan,
+    Deletion, Options, PatchType, PlanInputs, PodSecurity, Reply, Request, Status, Verb, plan,
 };
 use crate::store::{Command, Event, Outcome, ProposalId, Store};
 
@@ -33,11 +34,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Replies = Vec<Result<Reply, Status>>;
 
-/// The leader.
+/// A fake leader for tests of the actors that work only on the leader.
 pub(crate) struct TestLeader {
     store: Store,
     entropy: StdRng,
-    followers: Vec<Follower>,
+    subscribers: Vec<Subscriber>,
     /// Requests submitted so far.
     submitted: Vec<Request>,
     /// One entry for each of the next requests: true means that the request is refused.
@@ -45,12 +46,13 @@ pub(crate) struct TestLeader {
     hold_replies: bool,
     held_replies: Vec<(oneshot::Sender<Replies>, Replies)>,
     withhold_changes: bool,
-    withheld_events: Vec<Event>,
+    /// Changes that the subscribers have not received yet.
+    unpublished_events: Vec<Event>,
     hold_writes: bool,
     held_writes: Vec<(oneshot::Sender<Replies>, Vec<Request>)>,
 }
 
-struct Follower {
+struct Subscriber {
     became_leader: Recipient<BecameLeader>,
     lost_leadership: Recipient<LostLeadership>,
     applied: Recipient<Applied>,
@@ -61,13 +63,13 @@ impl TestLeader {
         Self {
             store: Store::new(),
             entropy: StdRng::seed_from_u64(11),
-            followers: Vec::new(),
+            subscribers: Vec::new(),
             submitted: Vec::new(),
             planned_refusals: VecDeque::new(),
             hold_replies: false,
             held_replies: Vec::new(),
             withhold_changes: false,
-            withheld_events: Vec::new(),
+            unpublished_events: Vec::new(),
             hold_writes: false,
             held_writes: Vec::new(),
         }
@@ -84,13 +86,13 @@ impl TestLeader {
         if self.planned_refusals.pop_front() == Some(true) {
             return Err(Status::unavailable("refused by the test"));
         }
-        let mut stamp = Stamp {
+        let mut inputs = PlanInputs {
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
         };
         let view = self.store.view();
-        let planned = plan(&view, request, &mut stamp)?;
+        let planned = plan(&view, request, &mut inputs)?;
         let mut last_revision = view.revision();
         for transaction in planned.transactions {
             let applied = self.store.apply(&Command {
@@ -105,21 +107,21 @@ impl TestLeader {
                 panic!("the commit failed, although no other write ran after the plan");
             };
             last_revision = revision;
-            self.withheld_events.extend(applied.events);
+            self.unpublished_events.extend(applied.events);
         }
         Ok(planned.reply.finish(last_revision))
     }
 
     fn publish(&mut self) {
-        if self.withhold_changes || self.withheld_events.is_empty() {
+        if self.withhold_changes || self.unpublished_events.is_empty() {
             return;
         }
         let message = Applied {
             view: self.store.view(),
-            events: Arc::new(std::mem::take(&mut self.withheld_events)),
+            events: Arc::new(std::mem::take(&mut self.unpublished_events)),
         };
-        for follower in &self.followers {
-            follower.applied.do_send(message.clone());
+        for subscriber in &self.subscribers {
+            subscriber.applied.do_send(message.clone());
         }
     }
 }
@@ -160,9 +162,9 @@ impl Handler<Run> for TestLeader {
 }
 
 /// A handle on a started leader.
-pub(crate) struct Handle(pub(crate) Addr<TestLeader>);
+pub(crate) struct LeaderHandle(pub(crate) Addr<TestLeader>);
 
-impl Handle {
+impl LeaderHandle {
     pub(crate) fn start() -> Self {
         Self(TestLeader::new().start())
     }
@@ -181,7 +183,7 @@ impl Handle {
     }
 
     /// Connects an actor to this leader through a new informer, as if the actor ran on the leader's node.
-    pub(crate) async fn lead<A>(&self, follower: &Addr<A>)
+    pub(crate) async fn connect<A>(&self, subscriber: &Addr<A>)
     where
         A: Actor<Context = Context<A>>
             + Handler<CacheGrew>
@@ -189,18 +191,19 @@ impl Handle {
             + Handler<CacheChanged>
             + Handler<CacheEnded>,
     {
-        let informer = Informer::new(vec![CacheReader::of(follower)], Workers::none()).start();
-        let follower = Follower {
+        let informer =
+            Informer::new(vec![CacheReader::of(subscriber)], WorkerThreads::none()).start();
+        let subscriber = Subscriber {
             became_leader: informer.clone().recipient(),
             lost_leadership: informer.clone().recipient(),
             applied: informer.recipient(),
         };
         self.run(|leader| {
             let view = leader.store.view();
-            follower
+            subscriber
                 .became_leader
                 .do_send(BecameLeader { term: 1, view });
-            leader.followers.push(follower);
+            leader.subscribers.push(subscriber);
         })
         .await;
     }
@@ -208,11 +211,11 @@ impl Handle {
     /// Ends the leadership, and begins a new one at the present state.
     pub(crate) async fn re_elect(&self) {
         self.run(|leader| {
-            leader.withheld_events.clear();
-            for follower in &leader.followers {
-                follower.lost_leadership.do_send(LostLeadership);
+            leader.unpublished_events.clear();
+            for subscriber in &leader.subscribers {
+                subscriber.lost_leadership.do_send(LostLeadership);
                 let view = leader.store.view();
-                follower
+                subscriber
                     .became_leader
                     .do_send(BecameLeader { term: 2, view });
             }
@@ -222,7 +225,10 @@ impl Handle {
 
     /// Creates an object as a client would.
     pub(crate) async fn create(&self, prefix: &'static str, mut object: Value) {
-        let kind = kinds().iter().find(|kind| kind.prefix() == prefix).unwrap();
+        let kind = kinds()
+            .iter()
+            .find(|kind| kind.qualified_plural() == prefix)
+            .unwrap();
         object["apiVersion"] = kind.api_version().into();
         object["kind"] = kind.kind.into();
         let request = Request {
@@ -246,7 +252,10 @@ impl Handle {
     /// Changes an object by a merge patch, as a client would. `key` is its key in the store.
     pub(crate) async fn patch(&self, key: &str, patch: Value) {
         let (prefix, key) = split_key(key).unwrap();
-        let kind = kinds().iter().find(|kind| kind.prefix() == prefix).unwrap();
+        let kind = kinds()
+            .iter()
+            .find(|kind| kind.qualified_plural() == prefix)
+            .unwrap();
         let request = Request {
             resource: kind.resource_name(),
             namespace: Some(key.namespace),
@@ -266,7 +275,10 @@ impl Handle {
 
     /// Deletes an object as a client would.
     pub(crate) async fn delete(&self, prefix: &str, namespace: &str, name: &str) {
-        let kind = kinds().iter().find(|kind| kind.prefix() == prefix).unwrap();
+        let kind = kinds()
+            .iter()
+            .find(|kind| kind.qualified_plural() == prefix)
+            .unwrap();
         let request = Request {
             resource: kind.resource_name(),
             namespace: Some(namespace.to_owned()),
@@ -315,13 +327,13 @@ impl Handle {
     pub(crate) async fn begin_epoch(&self) {
         self.run(|leader| {
             let view = leader.store.view();
-            let ending = EndedEpoch {
+            let ended_epoch = EndedEpoch {
                 epoch: 1,
                 committed: view.revision(),
                 tail: &[],
                 state: &view,
             };
-            let operations = initial_state_writes(&ending);
+            let operations = initial_state_writes(&ended_epoch);
             leader.store.begin_epoch(1, &operations);
         })
         .await;
@@ -340,7 +352,7 @@ impl Handle {
     }
 
     /// The number of submitted create requests for this resource.
-    pub(crate) async fn creates(&self, plural: &'static str) -> usize {
+    pub(crate) async fn create_count(&self, plural: &'static str) -> usize {
         self.run(move |leader| {
             let creates = leader.submitted.iter();
             let creates = creates.filter(|r| matches!(r.verb, Verb::Create(_)));
@@ -349,11 +361,13 @@ impl Handle {
         .await
     }
 
+    /// Sets which of the next requests are refused: one entry for each request, and true means refused.
     pub(crate) async fn refuse(&self, planned_refusals: Vec<bool>) {
         self.run(|leader| leader.planned_refusals = planned_refusals.into())
             .await;
     }
 
+    /// While `withhold` is true, the subscribers receive no changes. With false, they receive all missed changes.
     pub(crate) async fn withhold_changes(&self, withhold: bool) {
         self.run(move |leader| {
             leader.withhold_changes = withhold;
@@ -362,7 +376,7 @@ impl Handle {
         .await;
     }
 
-    /// With `hold`, later requests are queued and not committed. Without `hold`, all queued requests are committed.
+    /// While `hold` is true, requests are queued and not committed. Each call commits the requests queued so far.
     pub(crate) async fn hold_writes(&self, hold: bool) {
         self.run(move |leader| {
             leader.hold_writes = hold;
@@ -380,6 +394,7 @@ impl Handle {
         self.run(|leader| leader.held_writes.len()).await
     }
 
+    /// While `hold` is true, requests are committed but not answered. Each call sends the replies held so far.
     pub(crate) async fn hold_replies(&self, hold: bool) {
         self.run(move |leader| {
             leader.hold_replies = hold;
@@ -398,7 +413,7 @@ impl Handle {
         count: usize,
         predicate: impl Fn(&Value) -> bool,
     ) -> Vec<Value> {
-        self.wait_until(prefix, |passed| passed == count, predicate)
+        self.wait_until(prefix, |match_count| match_count == count, predicate)
             .await
     }
 

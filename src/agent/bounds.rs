@@ -4,8 +4,8 @@
 //! The limits here can only be checked on the node, where the pod is rendered: its arguments, variables and files are
 //! computed from its definition.
 
-/// The longest argument or environment variable that Linux accepts, in bytes with the final zero: `MAX_ARG_STRLEN`, 32
-/// pages of 4 KiB (execve(2), "Limits on size of arguments and environment").
+/// The longest argument or environment variable that Linux accepts, in bytes including the terminating NUL. This is
+/// `MAX_ARG_STRLEN`: 32 pages of 4 KiB (execve(2), "Limits on size of arguments and environment").
 pub const STRING_BYTES_MAX: usize = 32 * 4_096;
 
 /// The maximum total size of a program's arguments and environment, in bytes: a quarter of the usual stack limit of 8
@@ -16,15 +16,15 @@ pub const PROGRAM_BYTES_MAX: usize = 2 << 20;
 /// The bytes that the kernel counts for each string in addition to its content: one pointer.
 pub const POINTER_BYTES: usize = 8;
 
-/// The longest path that Linux accepts, in bytes with the final zero (`PATH_MAX`).
+/// The longest path that Linux accepts, in bytes including the terminating NUL (`PATH_MAX`).
 pub const PATH_BYTES_MAX: usize = 4_096;
 
 /// The maximum number of components of a path in a volume or a container. Each directory on the path is looked up or
 /// created separately.
 pub const PATH_PARTS_MAX: usize = 64;
 
-/// The maximum total size of a pod's rendered files, in bytes: sixteen of the largest ConfigMaps. The files are held in
-/// the node's memory, and any number of volumes may name the same ConfigMap.
+/// The maximum total size of a pod's rendered files, in bytes. Sixteen ConfigMaps of the maximum size fit. The files
+/// are held in the node's memory, and any number of volumes may name the same ConfigMap.
 pub const FILES_BYTES_MAX: usize = 16 << 20;
 
 /// The minimum memory that a file uses on the node, in bytes: one page.
@@ -35,8 +35,8 @@ pub const FILE_BYTES_MIN: usize = 4_096;
 /// An ordinary pod takes a few KB.
 pub const RENDERED_BYTES_MAX: usize = 64 << 20;
 
-/// The share of [`RENDERED_BYTES_MAX`] that one pod may use. At this limit, only the rendering for this pod waits. So a
-/// pod whose operations hang does not block other pods.
+/// The share of [`RENDERED_BYTES_MAX`] that one pod may use. When a pod reaches this limit, only that pod's rendering
+/// waits. So a pod whose operations hang does not block other pods.
 pub const POD_RENDERED_BYTES_MAX: usize = 8 << 20;
 
 /// The maximum number of bytes rendered between two ticks of the agent. This is about ten milliseconds of work for the
@@ -47,8 +47,8 @@ pub const STEP_BYTES_MAX: usize = 2 << 20;
 /// takes as long as copying this many bytes.
 pub const STRING_WORK_BYTES: usize = 64;
 
-/// The longest message of a container in a pod's status, in bytes; the kubelet's limit for a termination message
-/// (`MaxContainerTerminationMessageLength`). A runtime's error may repeat a whole command line.
+/// The longest message of a container in a pod's status, in bytes. It equals the kubelet's limit for a termination
+/// message (`MaxContainerTerminationMessageLength`). A runtime's error may repeat a whole command line.
 pub const MESSAGE_BYTES_MAX: usize = 4_096;
 
 /// The maximum total size of all containers' messages, in bytes (the kubelet's `MaxPodTerminationMessageLogLength`).
@@ -56,14 +56,16 @@ pub const MESSAGE_BYTES_MAX: usize = 4_096;
 pub const MESSAGES_BYTES_MAX: usize = 12 << 10;
 
 /// The longest image name in a status, in bytes. A valid name has at most 255 bytes of repository, 128 bytes of tag,
-/// and a digest. A longer name cannot be pulled, but without this limit it would appear in the status three times.
+/// and a digest. An image with a longer name cannot be pulled, but without this limit the whole name would appear in
+/// the status three times.
 pub const IMAGE_BYTES_MAX: usize = 600;
 
 /// The bytes that each container's message may always use, even if many containers share [`MESSAGES_BYTES_MAX`].
 pub const MESSAGE_BYTES_MIN: usize = 256;
 
-/// How many containers a node accepts for each pod of `--max-pods`. One pod may have more, if other pods have fewer. Each
-/// step of the agent builds the status of all containers, and each container takes about 10 KB of memory.
+/// A node accepts at most `--max-pods` times this many containers. One pod may have more containers if other pods have
+/// fewer. The limit exists because each step of the agent builds the status of all containers, and each container takes
+/// about 10 KB of memory.
 pub const CONTAINERS_PER_POD: u64 = 32;
 
 /// How many containers a node accepts even with a low `--max-pods`. The largest valid pod fits.

@@ -37,23 +37,23 @@ pub enum Check {
     Exec(Vec<String>),
     /// Send a GET request. Any status from 200 to 399 is success.
     Http(HttpCheck),
-    /// Open a connection.
+    /// Open a TCP connection.
     Tcp {
-        /// Name or address.
+        /// The host's name or IP address.
         host: String,
-        /// Its port.
+        /// The TCP port.
         port: u16,
     },
     /// Ask a server for its health by gRPC (`grpc.health.v1.Health/Check`).
     Grpc {
-        /// Name or address.
+        /// The host's name or IP address.
         host: String,
-        /// Its port.
+        /// The TCP port.
         port: u16,
         /// The service to check; "" for the whole server.
         service: String,
     },
-    /// Only wait.
+    /// Wait for this time, and then succeed.
     Sleep(Duration),
 }
 
@@ -62,10 +62,10 @@ impl Check {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Exec(command) => command.iter().map(String::len).sum(),
-            Self::Http(get) => {
-                let headers = get.headers.iter();
+            Self::Http(request) => {
+                let headers = request.headers.iter();
                 let headers = headers.map(|(name, value)| name.len() + value.len());
-                get.url.len() + headers.sum::<usize>()
+                request.url.len() + headers.sum::<usize>()
             }
             Self::Tcp { .. } | Self::Grpc { .. } | Self::Sleep(_) => 0,
         }
@@ -98,20 +98,20 @@ pub enum Verdict {
 
 /// A probe that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Probing {
+pub struct PlannedProbe {
     /// The pod's UID.
     pub uid: Uid,
     /// The container's name.
     pub container: String,
     /// The runtime's id of the container.
     pub id: String,
-    /// Which probe.
+    /// The kind of probe.
     pub kind: ProbeKind,
     /// When to begin, on the clock that is passed to [`super::Agent::step`]. At most one second in the future.
     pub at: Duration,
     /// The probe fails if it takes longer than this.
     pub timeout: Duration,
-    /// What to do.
+    /// The check to run.
     pub check: Check,
 }
 

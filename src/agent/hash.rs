@@ -6,9 +6,10 @@ use serde::Serialize;
 use crate::resource::fnv;
 
 /// Hashes the fields of a container's definition that cannot change without a restart. CPU and memory are left out if
-/// they can be resized in place. Every Kagero release must compute the same hash.
+/// they can be resized in place. Every Kagero release must compute the same hash, because a container whose hash
+/// differs is restarted.
 pub fn spec_hash(container: &Container) -> String {
-    let mut immutable = container.clone();
+    let mut hashed_fields = container.clone();
     let policies = container.resize_policy.iter().flatten();
     let needs_restart = |name: &str| {
         let mut matching = policies
@@ -16,22 +17,22 @@ pub fn spec_hash(container: &Container) -> String {
             .filter(|policy| policy.resource_name == name);
         matching.any(|policy| policy.restart_policy == "RestartContainer")
     };
-    if let Some(resources) = &mut immutable.resources {
-        for part in [&mut resources.limits, &mut resources.requests] {
-            if let Some(amounts) = part {
+    if let Some(resources) = &mut hashed_fields.resources {
+        for limits_or_requests in [&mut resources.limits, &mut resources.requests] {
+            if let Some(amounts) = limits_or_requests {
                 amounts.retain(|name, _| {
                     !["cpu", "memory"].contains(&name.as_str()) || needs_restart(name)
                 });
             }
-            part.take_if(|amounts| amounts.is_empty());
+            limits_or_requests.take_if(|amounts| amounts.is_empty());
         }
     }
-    immutable.resize_policy = None;
-    format!("{:016x}", fingerprint(&immutable))
+    hashed_fields.resize_policy = None;
+    format!("{:016x}", fingerprint(&hashed_fields))
 }
 
 /// A hash of a value's JSON.
 pub fn fingerprint(value: &impl Serialize) -> u64 {
     let json = serde_json::to_vec(value).expect("serialising plain data cannot fail");
-    fnv::hash(fnv::OFFSET, &json)
+    fnv::hash(fnv::INITIAL_STATE, &json)
 }

@@ -19,7 +19,7 @@ pub struct ServiceLinks(OrdMap<ObjectKey, Arc<ServiceLink>>);
 /// The data of a Service that appears in a pod's variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceLink {
-    /// `clusterIP`.
+    /// The Service's `clusterIP`.
     pub address: String,
     /// The Service's ports, in the order of its spec.
     pub ports: Vec<LinkedPort>,
@@ -32,7 +32,7 @@ pub struct LinkedPort {
     pub name: String,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// 1 to 65535.
+    /// The port number, from 1 to 65535.
     pub port: i32,
 }
 
@@ -57,16 +57,17 @@ impl ServiceLinks {
         namespace: &str,
         links_enabled: bool,
     ) -> impl Iterator<Item = (String, String)> {
-        let first = ObjectKey::new(namespace, "");
-        let namespace_links = self.0.range(first..);
+        let first_key = ObjectKey::new(namespace, "");
+        let namespace_links = self.0.range(first_key..);
         let namespace_links =
             namespace_links.take_while(move |(key, _)| links_enabled && key.namespace == namespace);
-        let (default, api) = API_SERVICE;
+        let (api_namespace, api_name) = API_SERVICE;
         let is_not_in_namespace_links =
-            |key: &ObjectKey| !links_enabled || namespace != default || key.name != api;
-        let api = self.0.get_key_value(&ObjectKey::new(default, api));
-        let api = api.filter(|(key, _)| is_not_in_namespace_links(key));
-        let links = api.into_iter().chain(namespace_links);
+            |key: &ObjectKey| !links_enabled || namespace != api_namespace || key.name != api_name;
+        let api_key = ObjectKey::new(api_namespace, api_name);
+        let api_link = self.0.get_key_value(&api_key);
+        let api_link = api_link.filter(|(key, _)| is_not_in_namespace_links(key));
+        let links = api_link.into_iter().chain(namespace_links);
         links.flat_map(|(key, link)| link.env_variables(&key.name))
     }
 }
@@ -76,12 +77,15 @@ impl ServiceLink {
         let mut variables = Vec::new();
         let to_env_name = |name: &str| name.replace('-', "_").to_uppercase();
         let (prefix, address) = (to_env_name(service), &self.address);
-        let Some(first) = self.ports.first() else {
+        let Some(first_port) = self.ports.first() else {
             return variables;
         };
         let mut set = |name: String, value: String| variables.push((name, value));
         set(format!("{prefix}_SERVICE_HOST"), address.clone());
-        set(format!("{prefix}_SERVICE_PORT"), first.port.to_string());
+        set(
+            format!("{prefix}_SERVICE_PORT"),
+            first_port.port.to_string(),
+        );
         for port in self.ports.iter().filter(|port| !port.name.is_empty()) {
             let name = format!("{prefix}_SERVICE_PORT_{}", to_env_name(&port.name));
             set(name, port.port.to_string());
@@ -91,10 +95,10 @@ impl ServiceLink {
         } else {
             address.clone()
         };
-        for (number, port) in self.ports.iter().enumerate() {
+        for (index, port) in self.ports.iter().enumerate() {
             let (protocol, port) = (port.protocol.to_lowercase(), port.port);
             let url = format!("{protocol}://{host}:{port}");
-            if number == 0 {
+            if index == 0 {
                 set(format!("{prefix}_PORT"), url.clone());
             }
             let port_prefix = format!("{prefix}_PORT_{port}_{}", protocol.to_uppercase());

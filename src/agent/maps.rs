@@ -1,6 +1,6 @@
 //! The ConfigMaps and Secrets that a node's pods refer to, each stored once.
 //!
-//! The data is packed into a few buffers ([`Data`]) to save memory, which the control plane in this process also needs.
+//! The data is packed into a few buffers ([`Data`]) to save memory, because the control plane runs in the same process.
 //! As a map of strings, a ConfigMap with tens of thousands of short keys would take ten times the size of its JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
 
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
-/// The data of a ConfigMap or a Secret. Invariants: `entries` is sorted by key. Each key and each value begins where
-/// the previous key or value ends.
+/// The data of a ConfigMap or a Secret, or the spec of a PersistentVolume. Invariants: `entries` is sorted by key. Each
+/// key and each value begins where the previous key or value ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Data {
     keys: Box<str>,
@@ -22,8 +22,8 @@ pub struct Data {
 /// The offsets at which one key ends in `Data::keys`, and its value ends in `Data::values`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
-    key: u32,
-    value: u32,
+    key_end: u32,
+    value_end: u32,
     /// Whether an environment variable may use the value. False for a ConfigMap's `binaryData`.
     is_valid_in_env: bool,
 }
@@ -40,17 +40,18 @@ pub struct Pair<'a> {
 }
 
 impl Data {
+    /// Packs the pairs. Each tuple has a key, its value, and whether an environment variable may use the value.
     fn new(mut pairs: Vec<(String, Vec<u8>, bool)>) -> Self {
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
         let (mut keys, mut values, mut entries) = (String::new(), Vec::new(), Vec::new());
-        let end =
+        let to_offset =
             |length: usize| u32::try_from(length).expect("objects are far smaller than 4 GiB");
         for (key, value, is_valid_in_env) in pairs {
             keys.push_str(&key);
             values.extend(value);
             entries.push(Entry {
-                key: end(keys.len()),
-                value: end(values.len()),
+                key_end: to_offset(keys.len()),
+                value_end: to_offset(values.len()),
                 is_valid_in_env,
             });
         }
@@ -62,12 +63,13 @@ impl Data {
     }
 
     fn pair_at(&self, index: usize) -> Pair<'_> {
-        let before = index.checked_sub(1).map(|before| self.entries[before]);
-        let (key, value) = before.map_or((0, 0), |entry| (entry.key, entry.value));
+        let previous = index.checked_sub(1).map(|index| self.entries[index]);
+        let (key_start, value_start) =
+            previous.map_or((0, 0), |entry| (entry.key_end, entry.value_end));
         let entry = self.entries[index];
         Pair {
-            key: &self.keys[key as usize..entry.key as usize],
-            value: &self.values[value as usize..entry.value as usize],
+            key: &self.keys[key_start as usize..entry.key_end as usize],
+            value: &self.values[value_start as usize..entry.value_end as usize],
             is_valid_in_env: entry.is_valid_in_env,
         }
     }
@@ -136,22 +138,22 @@ impl Data {
 pub const TOKENS: &str = "/tokens";
 
 /// Data by the name of its ConfigMap, Secret or claim.
-pub type ByName = BTreeMap<String, Arc<Data>>;
+pub type DataByName = BTreeMap<String, Arc<Data>>;
 
 /// The objects that a pod refers to. Objects that do not exist are absent from the maps.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Referred {
+pub struct ReferencedObjects {
     /// ConfigMaps.
-    pub config_maps: ByName,
+    pub config_maps: DataByName,
     /// Secrets.
-    pub secrets: ByName,
+    pub secrets: DataByName,
     /// The volumes of claims, by the claim's name. A claim without a volume is absent.
-    pub claims: ByName,
+    pub claims: DataByName,
 }
 
 /// The ConfigMaps, Secrets and volumes that the leader has sent to this node.
 #[derive(Debug, Default)]
-pub(super) struct Maps(BTreeMap<Read, Arc<Data>>);
+pub(super) struct Maps(BTreeMap<ReadTarget, Arc<Data>>);
 
 impl Maps {
     /// Stores the ConfigMaps and Secrets that the leader sent; `None` means deleted. If `full` is true, all objects
@@ -160,19 +162,24 @@ impl Maps {
     pub(super) fn update(
         &mut self,
         full: bool,
-        received: Vec<(Read, Option<Arc<Data>>)>,
-    ) -> BTreeSet<Read> {
-        let before = if full {
+        received: Vec<(ReadTarget, Option<Arc<Data>>)>,
+    ) -> BTreeSet<ReadTarget> {
+        let previous_objects = if full {
             std::mem::take(&mut self.0)
         } else {
             BTreeMap::new()
         };
         let mut changed = BTreeSet::new();
         for (read, data) in received {
-            let stored = self.0.get(&read).or_else(|| before.get(&read)).cloned();
+            let stored = self
+                .0
+                .get(&read)
+                .or_else(|| previous_objects.get(&read))
+                .cloned();
             if stored != data {
                 changed.insert(read.clone());
             }
+            // If the data is unchanged, keep the stored copy, which the pods already share.
             match stored
                 .filter(|stored| Some(stored) == data.as_ref())
                 .or(data)
@@ -185,23 +192,23 @@ impl Maps {
     }
 
     /// Looks up the given ConfigMaps, Secrets and volumes of claims. Missing ones are left out.
-    pub(super) fn lookup(&self, reads: &BTreeSet<Read>) -> Referred {
-        let mut referred = Referred::default();
+    pub(super) fn lookup(&self, reads: &BTreeSet<ReadTarget>) -> ReferencedObjects {
+        let mut referenced = ReferencedObjects::default();
         for read in reads {
             let by_name = match read {
-                Read::ConfigMap(_) => &mut referred.config_maps,
-                Read::Secret(_) | Read::Tokens(_) => &mut referred.secrets,
-                Read::Claim(_) => &mut referred.claims,
+                ReadTarget::ConfigMap(_) => &mut referenced.config_maps,
+                ReadTarget::Secret(_) | ReadTarget::Tokens(_) => &mut referenced.secrets,
+                ReadTarget::Claim(_) => &mut referenced.claims,
             };
             let name = match read {
-                Read::Tokens(_) => TOKENS,
+                ReadTarget::Tokens(_) => TOKENS,
                 read => &read.key().name,
             };
             if let Some(data) = self.0.get(read) {
                 by_name.insert(name.to_owned(), Arc::clone(data));
             }
         }
-        referred
+        referenced
     }
 }
 
@@ -234,7 +241,7 @@ mod tests {
 
     #[test]
     fn receiving_equal_data_reports_no_change_and_keeps_the_stored_copy() {
-        let read = Read::ConfigMap(ObjectKey::new("n", "m"));
+        let read = ReadTarget::ConfigMap(ObjectKey::new("n", "m"));
         let received = |text: &str| {
             let data = Arc::new(data(json!({"data": {"k": text}})));
             vec![(read.clone(), Some(data))]

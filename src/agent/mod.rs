@@ -1,8 +1,8 @@
 //! The node agent's decisions: which containers to start, stop and remove, and which pod statuses to report.
 //!
-//! [`Agent`] is a pure state machine, like the kubelet's sync loop without the side effects. The agent only returns
-//! actions. `actors::worker::agent` performs these actions on an `env::runtime::ContainerRuntime`, and passes the
-//! outcomes back to the agent. `render/volumes.rs` says which volumes are supported.
+//! [`Agent`] is a pure state machine, like the kubelet's sync loop without the side effects. The agent does no I/O, and
+//! only returns actions. `actors::worker::agent` performs these actions on an `env::runtime::ContainerRuntime`, and
+//! passes the outcomes back to the agent. `render/volumes.rs` says which volumes are supported.
 
 pub mod bounds;
 mod checks;
@@ -22,10 +22,10 @@ mod types;
 
 pub use checks::*;
 pub use links::{LinkedPort, ServiceLink, ServiceLinks};
-pub use maps::{ByName, Data, Pair, TOKENS};
+pub use maps::{Data, DataByName, Pair, TOKENS};
 pub use node::{Agent, Leases, NodeCounts};
 pub use operation::*;
 pub use render::NodeInfo;
 pub use resolver::{CLUSTER_DOMAIN, Resolver, ResolverSource};
-pub use supplies::{MEASURE_INTERVAL, PodFiles, Resource, Supplies, Supply};
+pub use supplies::{MEASURE_INTERVAL, Measurement, PodDiskUse, Resource, Supply};
 pub use types::*;

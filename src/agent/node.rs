@@ -1,4 +1,4 @@
-//! [`Agent`]: manages all pods of one node. It rejects messages from old leaders, passes inputs to each [`PodMachine`],
+//! [`Agent`] manages all pods of one node. It rejects messages from old leaders, passes inputs to each [`PodState`],
 //! and stops pods that the leader no longer wants.
 //!
 //! Terms:
@@ -18,8 +18,10 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use super::bounds::{CONTAINERS_PER_POD, NODE_CONTAINERS_MIN};
 use super::links::ServiceLinks;
 use super::maps::Maps;
-use super::operation::{Action, Desired, Input, LeaderTerm, Leased, Operation, Refusal, Report};
-use super::pod::{PodMachine, RenderLimiter, Slot, StepContext};
+use super::operation::{
+    Action, Desired, Input, LeaderTerm, LeaseGrant, Operation, Refusal, Report,
+};
+use super::pod::{PodState, RenderLimiter, Slot, StepContext};
 use super::render::{self, NodeInfo};
 use super::status;
 use super::supplies::Resource;
@@ -37,19 +39,20 @@ use crate::resource::cache::pods::{Requests, has_left_nothing_on_node, is_unique
 #[derive(Debug)]
 pub struct Agent {
     node: NodeInfo,
+    /// The newest leader from which a message was accepted.
     leader_term: Option<LeaderTerm>,
     /// The leader whose full set was received last.
     synced_leader: Option<LeaderTerm>,
     has_inventory: bool,
     /// How many operations have ended.
-    performed: u64,
+    ended_count: u64,
     /// The number (ticket) that identifies the newest operation.
     last_ticket: u64,
     render_limiter: RenderLimiter,
     maps: Maps,
-    pods: BTreeMap<Uid, PodMachine>,
+    pods: BTreeMap<Uid, PodState>,
     /// The newest lease for unique pods.
-    lease: Option<Leased>,
+    lease: Option<LeaseGrant>,
     /// Leases that the previous process of this node held. They are kept here until the first inventory shows which
     /// pods still run.
     inherited_leases: Leases,
@@ -81,7 +84,7 @@ impl Agent {
             leader_term: None,
             synced_leader: None,
             has_inventory: false,
-            performed: 0,
+            ended_count: 0,
             last_ticket: 0,
             render_limiter: RenderLimiter::default(),
             maps: Maps::default(),
@@ -101,18 +104,18 @@ impl Agent {
 
     /// The leases that a later process may take over, unless the machine reboots.
     pub fn leases(&self) -> Leases {
-        let leased = self
+        let unique_pods = self
             .pods
             .iter()
-            .filter(|(_, pod)| pod.pod.unique && pod.trusted);
-        let leased = leased.filter_map(|(uid, pod)| Some((uid.clone(), pod.leased_until?)));
-        leased.collect()
+            .filter(|(_, pod)| pod.pod.unique && pod.ran_nowhere_else);
+        let leases = unique_pods.filter_map(|(uid, pod)| Some((uid.clone(), pod.leased_until?)));
+        leases.collect()
     }
 
     /// Whether a pod's lease has ended while the pod may still run.
     pub fn has_expired_lease(&self, now: Duration) -> bool {
-        let is_expired = |pod: &PodMachine| {
-            !pod.gone && pod.trusted && pod.leased_until.is_some() && !pod.has_lease(now)
+        let is_expired = |pod: &PodState| {
+            !pod.gone && pod.ran_nowhere_else && pod.leased_until.is_some() && !pod.has_lease(now)
         };
         self.pods.values().any(is_expired)
     }
@@ -125,11 +128,11 @@ impl Agent {
     }
 
     /// How many operations have ended so far. Read this number when a listing begins, and pass it in [`Input::Listed`].
-    pub fn performed(&self) -> u64 {
-        self.performed
+    pub fn ended_count(&self) -> u64 {
+        self.ended_count
     }
 
-    /// The size of the disk on which containers write, bytes; 0 until it was measured.
+    /// The size of the disk on which containers write, in bytes; 0 until it was measured.
     pub fn disk_bytes(&self) -> u64 {
         self.disk_bytes
     }
@@ -144,7 +147,7 @@ impl Agent {
         self.node.services = services;
     }
 
-    /// Whether a message from this leader would be accepted.
+    /// Whether a message from this leader would be accepted. `full` says whether the message is a full set.
     pub fn check(&self, leader_term: LeaderTerm, full: bool) -> Result<(), Refusal> {
         match self.leader_term {
             Some(seen) if leader_term < seen => Err(Refusal::Superseded { seen }),
@@ -153,14 +156,14 @@ impl Agent {
         }
     }
 
-    /// The runtime's id for the newest start of a container. If `previous` is true, the id for the start before that.
+    /// The runtime's id of a container's newest instance. If `previous` is true, the id of the instance before it.
     pub fn container_id(&self, uid: &str, container: &str, previous: bool) -> Option<String> {
         let slot = self.pods.get(uid)?.slot(container)?;
         let is_waiting = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
         let instance = match previous {
-            false if is_waiting => slot.last.as_ref(),
+            false if is_waiting => slot.previous.as_ref(),
             false => slot.current.as_ref(),
-            true => slot.last.as_ref(),
+            true => slot.previous.as_ref(),
         };
         instance.map(|i| i.id.clone()).filter(|id| !id.is_empty())
     }
@@ -185,13 +188,13 @@ impl Agent {
     /// Counts the pods.
     pub fn counts(&self) -> NodeCounts {
         let mut counts = NodeCounts::default();
-        for machine in self.pods.values().filter(|machine| !machine.gone) {
-            match &machine.desired {
+        for state in self.pods.values().filter(|state| !state.gone) {
+            match &state.desired {
                 None => counts.unclaimed += 1,
-                Some(_) if machine.terminal_phase.is_some() => {}
+                Some(_) if state.terminal_phase.is_some() => {}
                 Some(_) => {
                     counts.active += 1;
-                    counts.running += usize::from(machine.all_slots().any(Slot::is_running));
+                    counts.running += usize::from(state.all_slots().any(Slot::is_running));
                 }
             }
         }
@@ -208,10 +211,10 @@ impl Agent {
                 None
             }
             Input::Listed {
-                performed,
+                ended_count,
                 inventory,
             } => {
-                if self.on_listed(performed, inventory, now, wall) {
+                if self.on_listed(ended_count, inventory, now, wall) {
                     actions.push(Action::Relist);
                 }
                 None
@@ -221,12 +224,12 @@ impl Agent {
                 uid,
                 outcome,
             } => {
-                self.performed += 1;
+                self.ended_count += 1;
                 self.render_limiter.on_performed(ticket);
                 let pod = self.pods.get_mut(&uid);
-                if pod
-                    .is_none_or(|pod| pod.on_performed(ticket, self.performed, outcome, now, wall))
-                {
+                if pod.is_none_or(|pod| {
+                    pod.on_performed(ticket, self.ended_count, outcome, now, wall)
+                }) {
                     actions.push(Action::Relist);
                 }
                 Some(uid)
@@ -238,8 +241,8 @@ impl Agent {
                 }
                 Some(probing.uid)
             }
-            Input::Leased(leased) => {
-                self.on_leased(leased);
+            Input::LeaseGrant(grant) => {
+                self.on_lease_grant(grant);
                 None
             }
             Input::Measured(supplies) => {
@@ -269,9 +272,9 @@ impl Agent {
         self.leader_term = Some(desired.leader_term);
         if desired.full {
             self.synced_leader = Some(desired.leader_term);
-            for machine in self.pods.values_mut() {
+            for state in self.pods.values_mut() {
                 // The new leader has not received any status yet.
-                machine.reported = None;
+                state.reported = None;
             }
             let readable = desired.upsert.iter();
             let readable = readable.filter_map(|wanted| wanted.pod.metadata.uid.as_ref());
@@ -286,8 +289,8 @@ impl Agent {
             self.mark_unwanted(uid);
         }
         let changed = self.maps.update(desired.full, desired.maps);
-        for machine in self.pods.values_mut() {
-            machine.on_maps_changed(&changed, &self.maps);
+        for state in self.pods.values_mut() {
+            state.on_maps_changed(&changed, &self.maps);
         }
         let mut new_uids = Vec::new();
         for wanted in desired.upsert {
@@ -296,36 +299,38 @@ impl Agent {
             };
             let existing = self.pods.get(&pod.uid);
             if has_left_nothing_on_node(&wanted.pod)
-                && existing.is_none_or(PodMachine::is_empty_on_node)
+                && existing.is_none_or(PodState::is_empty_on_node)
             {
-                // Forget the pod at once: this node may have refused thousands of pods.
+                // The pod has ended without ever running here. Forget it at once, because this node may have rejected
+                // thousands of such pods.
                 self.pods.remove(&pod.uid);
                 continue;
             }
-            let machine = self.pods.entry(pod.uid.clone());
+            let state = self.pods.entry(pod.uid.clone());
             let unique = pod.unique;
-            let machine = machine.or_insert_with(|| PodMachine::new(pod, wall));
-            // Only a full set has pods that an earlier agent started. In other messages, a client wrote that status.
-            if machine.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
-                new_uids.push(machine.pod.uid.clone());
+            let state = state.or_insert_with(|| PodState::new(pod, wall));
+            // A pod that an earlier agent has started is not new, and must not be rejected. Such a pod can only arrive
+            // in a full set. If a pod in another message has a start time, a client wrote that status.
+            if state.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
+                new_uids.push(state.pod.uid.clone());
             }
-            machine.claim(unique, wanted.fresh, now);
+            state.on_assigned(unique, wanted.fresh, now);
             if let Some(lease) = self
                 .lease
                 .filter(|lease| lease.leader_term == desired.leader_term)
             {
-                machine.extend_lease(lease.until);
+                state.extend_lease(lease.until);
             }
-            machine.set_desired(wanted, &self.maps);
+            state.set_desired(wanted, &self.maps);
             if self.has_inventory {
-                machine.restore_from_status(now, wall);
+                state.restore_from_status(now, wall);
             }
         }
         self.reject_excess_pods(&new_uids);
     }
 
-    /// Rejects the newest pods if the node has more pods or containers than its limits allow. The scheduler respects the
-    /// limit of pods, but a user may write `nodeName` into a pod directly.
+    /// Rejects the newest pods if the node has more pods or containers than its limits allow. The scheduler respects
+    /// the limit of pods, but a user may write `nodeName` into a pod directly.
     fn reject_excess_pods(&mut self, new_uids: &[Uid]) {
         let pods_max = self.node.pods_max;
         let containers_max = pods_max
@@ -333,7 +338,7 @@ impl Agent {
             .max(NODE_CONTAINERS_MIN);
         let active = self.pods.values().filter(|pod| pod.is_active());
         let mut pods = active.clone().count() as u64;
-        let mut containers: u64 = active.map(PodMachine::container_count).sum();
+        let mut containers: u64 = active.map(PodState::container_count).sum();
         for uid in new_uids.iter().rev() {
             let Some(pod) = self.pods.get_mut(uid).filter(|pod| pod.is_active()) else {
                 continue;
@@ -356,44 +361,43 @@ impl Agent {
         }
     }
 
-    fn on_leased(&mut self, leased: Leased) {
-        if self.synced_leader != Some(leased.leader_term) || self.leader_term != self.synced_leader
-        {
+    fn on_lease_grant(&mut self, grant: LeaseGrant) {
+        if self.synced_leader != Some(grant.leader_term) || self.leader_term != self.synced_leader {
             return;
         }
-        let before = self
+        let previous_lease = self
             .lease
-            .filter(|before| before.leader_term == leased.leader_term);
-        let until = before.map_or(leased.until, |before| before.until.max(leased.until));
-        self.lease = Some(Leased { until, ..leased });
-        for machine in self.pods.values_mut() {
-            if machine.pod.unique && machine.desired.is_some() {
-                machine.extend_lease(until);
+            .filter(|lease| lease.leader_term == grant.leader_term);
+        let until = previous_lease.map_or(grant.until, |lease| lease.until.max(grant.until));
+        self.lease = Some(LeaseGrant { until, ..grant });
+        for state in self.pods.values_mut() {
+            if state.pod.unique && state.desired.is_some() {
+                state.extend_lease(until);
             }
         }
     }
 
     fn mark_unwanted(&mut self, uid: &str) {
-        if let Some(machine) = self.pods.get_mut(uid) {
-            machine.desired = None;
-            machine.reported = None;
+        if let Some(state) = self.pods.get_mut(uid) {
+            state.desired = None;
+            state.reported = None;
         }
     }
 
-    /// Returns whether a pod needs a newer inventory.
+    /// Passes an inventory to each pod. Returns true if the inventory was too old for any pod.
     fn on_listed(
         &mut self,
-        performed: u64,
+        ended_count: u64,
         inventory: Inventory,
         now: Duration,
         wall: Timestamp,
     ) -> bool {
         self.has_inventory = true;
-        let mut found: BTreeMap<Uid, (PodRef, Vec<SandboxRecord>, Vec<ContainerRecord>)> =
+        let mut found_by_uid: BTreeMap<Uid, (PodRef, Vec<SandboxRecord>, Vec<ContainerRecord>)> =
             BTreeMap::new();
         for sandbox in inventory.sandboxes {
             let pod = sandbox.pod.clone();
-            let entry = found.entry(pod.uid.clone());
+            let entry = found_by_uid.entry(pod.uid.clone());
             entry
                 .or_insert((pod, Vec::new(), Vec::new()))
                 .1
@@ -401,38 +405,40 @@ impl Agent {
         }
         for container in inventory.containers {
             let pod = container.pod.clone();
-            let entry = found.entry(pod.uid.clone());
+            let entry = found_by_uid.entry(pod.uid.clone());
             entry
                 .or_insert((pod, Vec::new(), Vec::new()))
                 .2
                 .push(container);
         }
-        for (uid, (pod, _, _)) in &found {
-            let machine = self.pods.entry(uid.clone());
-            machine.or_insert_with(|| PodMachine::new(pod.clone(), wall));
+        for (uid, (pod, _, _)) in &found_by_uid {
+            let state = self.pods.entry(uid.clone());
+            state.or_insert_with(|| PodState::new(pod.clone(), wall));
         }
         for (uid, until) in std::mem::take(&mut self.inherited_leases) {
-            let is_present = found.contains_key(&uid);
-            if let (true, Some(machine)) = (is_present, self.pods.get_mut(&uid)) {
-                // The containers' labels date from their creation; a StatefulSet may have adopted the pod since.
-                machine.pod.unique = true;
+            let is_present = found_by_uid.contains_key(&uid);
+            if is_present && let Some(state) = self.pods.get_mut(&uid) {
+                // Only a unique pod has a lease. The containers' labels may say otherwise, if a StatefulSet adopted the
+                // pod after the containers were created.
+                state.pod.unique = true;
                 if now < until {
-                    machine.extend_lease(until);
-                    machine.trusted = true;
+                    state.extend_lease(until);
+                    state.ran_nowhere_else = true;
                 }
             }
         }
         let mut is_stale = false;
-        for (uid, machine) in &mut self.pods {
-            let (_, sandboxes, containers) = found
+        for (uid, state) in &mut self.pods {
+            let (_, sandboxes, containers) = found_by_uid
                 .remove(uid)
-                .unwrap_or_else(|| (machine.pod.clone(), Vec::new(), Vec::new()));
-            is_stale |= !machine.observe(performed, sandboxes, containers, now, wall);
+                .unwrap_or_else(|| (state.pod.clone(), Vec::new(), Vec::new()));
+            is_stale |= !state.observe(ended_count, sandboxes, containers, now, wall);
         }
         is_stale
     }
 
-    /// The resources allocated to all pods except `uid`. `None` unless pod `uid` requests more than its allocation.
+    /// The resources allocated to all pods except `uid`. The sum is only needed if pod `uid` requests more than its
+    /// allocation; otherwise the result is `None`.
     fn allocated_to_others(&self, uid: &str) -> Option<Requests> {
         self.pods.get(uid)?.pending_increase()?;
         let mut sum = Requests::default();
@@ -446,17 +452,18 @@ impl Agent {
         Some(sum)
     }
 
+    /// Plans a pod's next operations and reports its status. Forgets the pod once it is gone and unwanted.
     fn advance(&mut self, uid: &str, now: Duration, wall: Timestamp, actions: &mut Vec<Action>) {
         let may_kill = self.synced_leader.is_some() && self.synced_leader == self.leader_term;
         let lease = self
             .lease
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
         let others_requests = self.allocated_to_others(uid);
-        let Some(machine) = self.pods.get_mut(uid) else {
+        let Some(state) = self.pods.get_mut(uid) else {
             return;
         };
         if let Some(others_requests) = others_requests {
-            machine.try_allocate(others_requests, &self.node);
+            state.try_allocate(others_requests, &self.node);
         }
         let mut step = StepContext {
             now,
@@ -467,10 +474,10 @@ impl Agent {
             may_start: lease.is_some_and(|lease| lease.start),
             render_limiter: &mut self.render_limiter,
         };
-        machine.plan(may_kill, &mut step);
-        machine.emit_notes(actions);
-        report_status(machine, &self.node, wall, actions);
-        if machine.is_forgettable() {
+        state.plan(may_kill, &mut step);
+        state.emit_notes(actions);
+        report_status(state, &self.node, wall, actions);
+        if state.is_forgettable() {
             self.pods.remove(uid);
         }
     }
@@ -478,28 +485,28 @@ impl Agent {
 
 /// Reports a pod's status if it has changed since the last report.
 fn report_status(
-    machine: &mut PodMachine,
+    state: &mut PodState,
     node: &NodeInfo,
     wall: Timestamp,
     actions: &mut Vec<Action>,
 ) {
-    let Some(assignment) = &machine.desired else {
+    let Some(assignment) = &state.desired else {
         return;
     };
-    if !machine.is_known() {
+    if !state.is_state_known() {
         return;
     }
-    let status = status::status(machine, assignment, node, wall);
+    let status = status::status(state, assignment, node, wall);
     let report = Report {
-        pod: machine.pod.clone(),
-        resources: status::resources(machine, &status),
+        pod: state.pod.clone(),
+        resources: status::resources(state, &status),
         status,
-        gone: machine.gone && machine.is_deleted(),
+        gone: state.gone && state.is_deleted(),
     };
-    if machine.reported.as_ref() == Some(&report) {
+    if state.reported.as_ref() == Some(&report) {
         return;
     }
-    machine.reported = Some(report.clone());
+    state.reported = Some(report.clone());
     actions.push(Action::Report(Box::new(report)));
 }
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
 
-use super::checks::{Check, Note, Probing, Verdict};
+use super::checks::{Check, Note, PlannedProbe, Verdict};
 use super::maps::Data;
-use super::supplies::Supplies;
+use super::supplies::Measurement;
 use super::types::{
     ContainerSpec, DesiredPod, Inventory, Limits, Mount, PodRef, PullPolicy, SandboxSpec, Uid,
     Volume, VolumeContent,
 };
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
 /// Identifies a leader. Once the agent has seen a higher `LeaderTerm`, it refuses messages with a lower one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,7 @@ pub struct Desired {
     pub full: bool,
     /// New or changed ConfigMaps and Secrets that pods on this node refer to. The data is `None` if the object was
     /// deleted, or if no pod on this node refers to the object any more.
-    pub maps: Vec<(Read, Option<Arc<Data>>)>,
+    pub maps: Vec<(ReadTarget, Option<Arc<Data>>)>,
     /// New or changed pods.
     pub upsert: Vec<DesiredPod>,
     /// UIDs of pods that no longer exist.
@@ -48,7 +48,7 @@ pub struct Desired {
 /// A lease: a temporary permission to run unique pods (pods that must never run on two nodes at once). None of these
 /// pods starts on another node before the lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leased {
+pub struct LeaseGrant {
     /// The leader that granted the lease. The agent ignores the lease until that leader has sent its full set of pods.
     pub leader_term: LeaderTerm,
     /// When the lease ends, on the same clock as `now` in [`super::Agent::step`].
@@ -66,7 +66,7 @@ pub enum Refusal {
         /// The newest leader.
         seen: LeaderTerm,
     },
-    /// A delta came before this leader's first full set.
+    /// A message with only changes arrived before this leader's first full set of pods.
     #[error("send the full set of pods first")]
     FullSetWanted,
 }
@@ -76,19 +76,19 @@ pub enum Refusal {
 pub enum Input {
     /// A leader sent the pods that it wants.
     Desired(Desired),
-    /// A leader confirmed that it received this node's heartbeat.
-    Leased(Leased),
+    /// A leader has granted or extended this node's lease, in reply to the node's heartbeat.
+    LeaseGrant(LeaseGrant),
     /// The runtime listed its sandboxes and containers.
     Listed {
-        /// The value of [`super::Agent::performed`] when the listing began. A pod ignores a listing that began before
+        /// The value of [`super::Agent::ended_count`] when the listing began. A pod ignores a listing that began before
         /// the pod's last operation ended.
-        performed: u64,
+        ended_count: u64,
         /// The listing.
         inventory: Inventory,
     },
     /// An operation ended.
     Performed {
-        /// From [`Action::Perform`].
+        /// The operation's ticket, from [`Action::Perform`].
         ticket: u64,
         /// The UID of its pod.
         uid: Uid,
@@ -97,13 +97,13 @@ pub enum Input {
     },
     /// A probe has ended.
     Probed {
-        /// From [`Action::Probe`].
-        probing: Box<Probing>,
+        /// The probe, from [`Action::Probe`].
+        probing: Box<PlannedProbe>,
         /// Its result.
         verdict: Verdict,
     },
-    /// The machine's available resources. Send it every [`super::MEASURE_INTERVAL`].
-    Measured(Box<Supplies>),
+    /// The machine's available resources were measured. Send this input every [`super::MEASURE_INTERVAL`].
+    Measured(Box<Measurement>),
     /// Time has passed. Send this at least once a second, because the agent has no timers for back-offs and deadlines.
     Tick,
 }
@@ -119,7 +119,7 @@ pub enum Action {
     /// Perform the operation, then send [`Input::Performed`], also if it failed. If the operation was queued, ask
     /// [`super::Agent::may_begin`] before it begins.
     Perform {
-        /// Unique for this agent.
+        /// A number that identifies the operation. The agent never uses it twice.
         ticket: u64,
         /// The UID of its pod.
         uid: Uid,
@@ -127,12 +127,12 @@ pub enum Action {
         operation: Operation,
     },
     /// Perform this probe, then send [`Input::Probed`]. Probes do not wait for operations.
-    Probe(Box<Probing>),
+    Probe(Box<PlannedProbe>),
     /// Write an Event.
     WriteEvent(Box<Note>),
     /// Send this report to the leader.
     Report(Box<Report>),
-    /// List the runtime again soon, because the last inventory is too old.
+    /// List the runtime's sandboxes and containers again soon, because the last inventory is too old.
     Relist,
     /// Send [`Input::Tick`] as soon as other tasks have had their turn. The agent has rendered as many bytes as one
     /// step allows, and has more to render.
@@ -143,7 +143,7 @@ pub enum Action {
 #[expect(clippy::large_enum_variant, reason = "few exist at a time")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Create the pod's volumes; rendered files that exist are replaced.
+    /// Create the pod's volumes. If a volume's files already exist, they are replaced.
     WriteVolumes {
         /// The pod.
         pod: PodRef,
@@ -211,7 +211,7 @@ impl Operation {
         matches!(self, Self::StartSandbox(_) | Self::StartContainer(_))
     }
 
-    /// How many bytes its rendered strings and files take.
+    /// The size of the operation's rendered strings and files, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let volume_bytes = |volume: &Volume| match &volume.content {
             VolumeContent::Files(files) => files.iter().map(|file| file.content.len()).sum(),
@@ -275,7 +275,7 @@ pub enum Outcome {
         /// When it started.
         started_at: Timestamp,
     },
-    /// The operation was skipped, because [`super::Agent::may_begin`] was false when its turn came.
+    /// The operation was skipped, because [`super::Agent::may_begin`] was false when the operation left the queue.
     Withheld,
     /// It failed.
     Failed {
@@ -291,7 +291,7 @@ pub enum Outcome {
 pub enum Failure {
     /// The image could not be pulled.
     Pull,
-    /// The image is not on the node, and the policy forbids to pull it.
+    /// The image is not on the node, and the pull policy is `Never`.
     NeverPull,
     /// The image's name is malformed.
     ImageName,
@@ -313,6 +313,6 @@ pub struct Report {
     /// The pod-level resources in effect. `None` if the pod requests none, or if a resize is pending or in progress.
     /// This is a separate field because `PodStatus` in `k8s_openapi` does not have it yet.
     pub resources: Option<ResourceRequirements>,
-    /// The pod was deleted, has ended and its containers are removed: the leader may remove the object.
+    /// True if the pod is being deleted and its containers have been removed. The leader may then remove the object.
     pub gone: bool,
 }

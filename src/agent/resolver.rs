@@ -1,8 +1,8 @@
 //! [`Resolver`]: a pod's `/etc/resolv.conf`, from its `dnsPolicy` and `dnsConfig`.
 //!
 //! The file is built as in the kubelet, with one difference: the host's search domains are not appended to the
-//! cluster's search domains. A query in a host domain may return an empty answer, and musl then stops searching
-//! (k3s#6561).
+//! cluster's search domains. A query in one of the host's domains may return an empty answer, and the musl C library
+//! then stops searching (k3s#6561).
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ const SERVERS_MAX: usize = 3;
 /// How a pod looks up names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolver {
-    /// The name servers that come before the pod's own `servers`.
+    /// Where the first name servers in the file come from. The pod's own `servers` follow them.
     pub source: ResolverSource,
     /// `dnsConfig.nameservers`.
     pub servers: Vec<String>,
@@ -70,13 +70,14 @@ impl Resolver {
         }
     }
 
-    /// Renders the file. `node` is the DNS server for the cluster's names. If `node` is `None`, the host's name servers
-    /// are used. `host` is the text of the host's `resolv.conf`, and must list name servers that a pod can reach.
-    pub fn text(&self, node: Option<IpAddr>, host: &str) -> String {
-        let mut file = match (&self.source, node) {
-            (ResolverSource::Nobody, _) => File::default(),
-            (ResolverSource::Cluster(namespace), Some(node)) => File {
-                servers: vec![node.to_string()],
+    /// Renders the file. `cluster_dns` is the DNS server for the cluster's names. If it is `None`, the host's name
+    /// servers are used. `host_resolv_conf` is the text of the host's `resolv.conf`, and must list name servers that a
+    /// pod can reach.
+    pub fn text(&self, cluster_dns: Option<IpAddr>, host_resolv_conf: &str) -> String {
+        let mut file = match (&self.source, cluster_dns) {
+            (ResolverSource::Nobody, _) => ResolvConf::default(),
+            (ResolverSource::Cluster(namespace), Some(cluster_dns)) => ResolvConf {
+                servers: vec![cluster_dns.to_string()],
                 searches: vec![
                     format!("{namespace}.svc.{CLUSTER_DOMAIN}"),
                     format!("svc.{CLUSTER_DOMAIN}"),
@@ -84,20 +85,20 @@ impl Resolver {
                 ],
                 options: vec!["ndots:5".to_owned()],
             },
-            _ => File::parse(host),
+            _ => ResolvConf::parse(host_resolv_conf),
         };
-        append_new(&mut file.servers, &self.servers);
-        append_new(&mut file.searches, &self.searches);
+        append_missing(&mut file.servers, &self.servers);
+        append_missing(&mut file.searches, &self.searches);
         let name = |option: &str| option.split(':').next().map(str::to_owned);
         file.options
             .retain(|option| !self.options.iter().any(|own| name(own) == name(option)));
-        append_new(&mut file.options, &self.options);
+        append_missing(&mut file.options, &self.options);
         file.servers.truncate(SERVERS_MAX);
         file.render()
     }
 }
 
-fn append_new(list: &mut Vec<String>, additions: &[String]) {
+fn append_missing(list: &mut Vec<String>, additions: &[String]) {
     for item in additions {
         if !list.contains(item) {
             list.push(item.clone());
@@ -107,20 +108,20 @@ fn append_new(list: &mut Vec<String>, additions: &[String]) {
 
 /// The content of a `resolv.conf`.
 #[derive(Default)]
-struct File {
+struct ResolvConf {
     servers: Vec<String>,
     searches: Vec<String>,
     options: Vec<String>,
 }
 
-impl File {
+impl ResolvConf {
     fn parse(text: &str) -> Self {
         let mut file = Self::default();
         for line in text.lines() {
             let mut words = line.split_ascii_whitespace().map(str::to_owned);
             match words.next().as_deref() {
                 Some("nameserver") => file.servers.extend(words.next()),
-                Some("search" | "domain") => file.searches = words.collect(), // the last one counts
+                Some("search" | "domain") => file.searches = words.collect(), // the last such line wins
                 Some("options") => file.options.extend(words),
                 _ => {}
             }
@@ -148,14 +149,14 @@ mod tests {
 
     use super::*;
 
-    const HOST: &str =
+    const HOST_RESOLV_CONF: &str =
         "# by hand\nnameserver 9.9.9.9\nsearch home.example\noptions edns0 ndots:1\n";
 
     fn text(mut spec: Value) -> String {
         spec["containers"] = json!([]);
         let spec = serde_json::from_value(spec).unwrap();
-        let node = "10.42.1.1".parse().unwrap();
-        Resolver::of(&spec, "shop").text(Some(node), HOST)
+        let cluster_dns = "10.42.1.1".parse().unwrap();
+        Resolver::of(&spec, "shop").text(Some(cluster_dns), HOST_RESOLV_CONF)
     }
 
     #[test]
@@ -174,6 +175,7 @@ mod tests {
 
     #[test]
     fn dns_pod_config() {
+        // `dnsConfig` is added to the settings of `dnsPolicy`. With the policy `None`, only `dnsConfig` is used.
         let config = json!({"nameservers": ["1.1.1.1"], "searches": ["resolv.conf.local"],
             "options": [{"name": "ndots", "value": "2"}, {"name": "rotate"}]});
         let own = "nameserver 1.1.1.1\nsearch resolv.conf.local\noptions ndots:2 rotate\n";
@@ -186,7 +188,7 @@ mod tests {
     #[test]
     fn without_cluster_dns_a_pod_uses_the_hosts_name_servers() {
         let spec = serde_json::from_value(json!({"containers": []})).unwrap();
-        let text = Resolver::of(&spec, "shop").text(None, HOST);
+        let text = Resolver::of(&spec, "shop").text(None, HOST_RESOLV_CONF);
         assert!(text.starts_with("nameserver 9.9.9.9\n"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Converts a [`PodMachine`]'s state into a Kubernetes `PodStatus`: phase, conditions, container statuses.
+//! Converts a [`PodState`] into a Kubernetes `PodStatus`: phase, conditions, container statuses.
 //!
 //! `qosClass` is not set here, because it is already set when the pod is created.
 
@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSAGES_BYTES_MAX};
-use super::pod::{Instance, PodMachine, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart};
+use super::pod::{Instance, PodState, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 use crate::resource::cache::pods::are_readiness_gates_met;
@@ -22,70 +22,73 @@ use crate::resource::request::time::whole_second;
 
 /// Builds the status to report to the leader.
 pub(super) fn status(
-    machine: &PodMachine,
+    pod_state: &PodState,
     assignment: &Assignment,
     node: &NodeInfo,
     wall: Timestamp,
 ) -> PodStatus {
-    let context = machine.context(assignment, node);
-    let has_any_instance = machine.all_slots().any(|slot| slot.current.is_some());
-    let pod_ips = if has_any_instance || machine.sandbox.is_some() {
+    let context = pod_state.context(assignment, node);
+    let has_any_instance = pod_state.all_slots().any(|slot| slot.current.is_some());
+    let pod_ips = if has_any_instance || pod_state.sandbox.is_some() {
         context.pod_ips()
     } else {
         Vec::new()
     };
     let host_ips = context.host_ips();
-    let previous = machine.reported.as_ref().map(|report| &report.status);
+    let previous = pod_state.reported.as_ref().map(|report| &report.status);
     let previous = previous.or(assignment.pod.status.as_ref());
-    let builder = StatusBuilder::new(machine, assignment, node, previous);
+    let builder = StatusBuilder::new(pod_state, assignment, node, previous);
     let phase = builder.phase();
-    let ending = machine.terminal_phase.as_ref();
+    let terminal_phase = pod_state.terminal_phase.as_ref();
     let init: Vec<ContainerStatus> = render::init_containers(assignment)
-        .map(|container| builder.container(container, true))
+        .map(|container| builder.init_container(container))
         .collect();
     let ephemeral = assignment.ephemeral.iter();
     let ephemeral: Vec<_> = ephemeral
-        .map(|container| builder.container(container, false))
+        .map(|container| builder.ordinary_container(container))
         .collect();
     PodStatus {
         ephemeral_container_statuses: (!ephemeral.is_empty()).then_some(ephemeral),
         conditions: Some(builder.conditions(phase, wall)),
         container_statuses: Some(
             render::main_containers(assignment)
-                .map(|container| builder.container(container, false))
+                .map(|container| builder.ordinary_container(container))
                 .collect(),
         ),
         host_ip: host_ips.first().cloned(),
         host_ips: Some(host_ips.into_iter().map(|ip| HostIP { ip }).collect()),
         init_container_statuses: (!init.is_empty()).then_some(init),
-        message: ending.and_then(|e| e.message.clone()),
+        message: terminal_phase.and_then(|e| e.message.clone()),
         observed_generation: assignment.pod.metadata.generation,
-        reason: ending.and_then(|e| e.reason.clone()),
+        reason: terminal_phase.and_then(|e| e.reason.clone()),
         phase: Some(phase.to_owned()),
         pod_ip: pod_ips.first().cloned(),
         pod_ips: (!pod_ips.is_empty())
             .then(|| pod_ips.into_iter().map(|ip| PodIP { ip }).collect()),
-        start_time: Some(time(machine.started_at)),
+        start_time: Some(api_time(pod_state.started_at)),
         ..PodStatus::default()
     }
 }
 
 /// The pod-level resources in effect; `None` during a resize, or if the pod has no pod-level resources.
-pub(super) fn resources(machine: &PodMachine, status: &PodStatus) -> Option<ResourceRequirements> {
+pub(super) fn resources(pod_state: &PodState, status: &PodStatus) -> Option<ResourceRequirements> {
     let conditions = status.conditions.iter().flatten();
     let mut names = conditions.map(|condition| condition.type_.as_str());
     let is_resizing = names.any(|name| [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&name));
-    machine.pod_level_resources.clone().filter(|_| !is_resizing)
+    pod_state
+        .pod_level_resources
+        .clone()
+        .filter(|_| !is_resizing)
 }
 
-fn time(timestamp: Timestamp) -> Time {
+fn api_time(timestamp: Timestamp) -> Time {
     Time(whole_second(timestamp))
 }
 
 /// Builds one status. Values that depend on all containers are computed only once, because a pod may have hundreds of
 /// containers.
 struct StatusBuilder<'a> {
-    machine: &'a PodMachine,
+    pod_state: &'a PodState,
     assignment: &'a Assignment,
     node: &'a NodeInfo,
     /// Names of the init containers that have not finished.
@@ -98,20 +101,20 @@ struct StatusBuilder<'a> {
 
 impl<'a> StatusBuilder<'a> {
     fn new(
-        machine: &'a PodMachine,
+        pod_state: &'a PodState,
         assignment: &'a Assignment,
         node: &'a NodeInfo,
         previous: Option<&'a PodStatus>,
     ) -> Self {
-        let has_main_started = machine.has_main_started(assignment);
+        let has_main_started = pod_state.has_main_started(assignment);
         let init = render::init_containers(assignment);
         let unfinished_init_containers =
-            init.filter(|init| !machine.is_initialized(has_main_started, init));
-        let mains = render::main_containers(assignment).count();
-        let containers = mains + render::init_containers(assignment).count();
-        let bytes_per_container = MESSAGES_BYTES_MAX / containers.max(1);
+            init.filter(|init| !pod_state.is_initialized(has_main_started, init));
+        let main_count = render::main_containers(assignment).count();
+        let container_count = main_count + render::init_containers(assignment).count();
+        let bytes_per_container = MESSAGES_BYTES_MAX / container_count.max(1);
         Self {
-            machine,
+            pod_state,
             assignment,
             node,
             unfinished_init_containers: unfinished_init_containers
@@ -123,20 +126,20 @@ impl<'a> StatusBuilder<'a> {
     }
 
     fn slot(&self, container: &Container) -> Option<&Slot> {
-        self.machine.slot(&container.name)
+        self.pod_state.slot(&container.name)
     }
 
     /// The phase by the rules of the kubelet's `getPhase`: Pending until all containers have started once, then
     /// Running.
     fn phase(&self) -> &'static str {
-        if let Some(ending) = &self.machine.terminal_phase {
-            return ending.phase;
+        if let Some(terminal_phase) = &self.pod_state.terminal_phase {
+            return terminal_phase.phase;
         }
         if !self.is_initialized() {
             return "Pending";
         }
-        let mut mains = render::main_containers(self.assignment);
-        if mains.all(|c| self.slot(c).is_some_and(has_begun)) {
+        let mut main_containers = render::main_containers(self.assignment);
+        if main_containers.all(|c| self.slot(c).is_some_and(has_started_once)) {
             "Running"
         } else {
             "Pending"
@@ -154,67 +157,70 @@ impl<'a> StatusBuilder<'a> {
             .previous
             .and_then(|status| status.conditions.as_deref());
         let old = old.unwrap_or_default();
-        let ended = matches!(phase, "Succeeded" | "Failed");
-        let completed = (phase == "Succeeded").then_some("PodCompleted");
+        let has_ended = matches!(phase, "Succeeded" | "Failed");
+        let completed_reason = (phase == "Succeeded").then_some("PodCompleted");
         let unready = self.unready_containers();
-        let ready = unready.is_empty() && !ended;
+        let ready = unready.is_empty() && !has_ended;
         let gates_pass = are_readiness_gates_met(&self.assignment.pod);
-        let containers = ConditionValue {
+        let containers_ready = ConditionValue {
             is_true: ready,
-            reason: completed.or(Some("ContainersNotReady")),
+            reason: completed_reason.or(Some("ContainersNotReady")),
             message: format!("containers with unready status: [{}]", unready.join(" ")),
         };
         let initialized = ConditionValue {
-            is_true: self.is_initialized() || completed.is_some(),
-            reason: completed.or(Some("ContainersNotInitialized")),
+            is_true: self.is_initialized() || completed_reason.is_some(),
+            reason: completed_reason.or(Some("ContainersNotInitialized")),
             message: format!(
                 "containers with incomplete status: [{}]",
                 self.unfinished_init_containers.join(" ")
             ),
         };
-        let pod = if ready && !gates_pass {
+        let pod_ready = if ready && !gates_pass {
             ConditionValue {
                 is_true: false,
                 reason: Some("ReadinessGatesNotReady"),
                 message: "a readiness gate does not hold".to_owned(),
             }
         } else {
-            containers.clone()
+            containers_ready.clone()
         };
         let scheduled = ConditionValue {
             is_true: true,
             reason: None,
             message: String::new(),
         };
-        let node_conditions = [
+        let standard_conditions = [
             ("PodScheduled", scheduled),
             ("Initialized", initialized),
-            ("ContainersReady", containers),
-            ("Ready", pod),
+            ("ContainersReady", containers_ready),
+            ("Ready", pod_ready),
         ];
-        let conditions = node_conditions.iter().map(|(name, value)| {
+        let conditions = standard_conditions.iter().map(|(name, value)| {
             let old = old.iter().find(|condition| condition.type_ == *name);
-            value.condition(name, old, completed.is_some(), wall)
+            value.condition(name, old, completed_reason.is_some(), wall)
         });
         let mut conditions: Vec<_> = conditions.collect();
-        let resizing = self.resize_condition().filter(|_| !ended);
-        for mut transient in resizing.into_iter().chain(self.eviction_condition()) {
-            let before = old.iter().find(|old| old.type_ == transient.type_);
+        let resize_condition = self.resize_condition().filter(|_| !has_ended);
+        for mut extra in resize_condition
+            .into_iter()
+            .chain(self.eviction_condition())
+        {
+            let before = old.iter().find(|old| old.type_ == extra.type_);
             let since = before.and_then(|before| before.last_transition_time.clone());
-            transient.last_transition_time = Some(since.unwrap_or_else(|| time(wall)));
-            conditions.push(transient);
+            extra.last_transition_time = Some(since.unwrap_or_else(|| api_time(wall)));
+            conditions.push(extra);
         }
         conditions
     }
 
     /// The condition that shows controllers that the pod was evicted.
     fn eviction_condition(&self) -> Option<PodCondition> {
-        let ending = self.machine.terminal_phase.as_ref()?;
-        self.machine.is_evicted().then(|| PodCondition {
+        let terminal_phase = self.pod_state.terminal_phase.as_ref()?;
+        self.pod_state.is_evicted().then(|| PodCondition {
             type_: "DisruptionTarget".to_owned(),
             status: "True".to_owned(),
             reason: Some("TerminationByKubelet".to_owned()),
-            message: ending.message.clone(),
+            message: terminal_phase.message.clone(),
             ..PodCondition::default()
         })
     }
@@ -228,7 +234,7 @@ impl<'a> StatusBuilder<'a> {
             message: message.map(|message| self.shorten(message)),
             ..PodCondition::default()
         };
-        if let Some(postponed) = &self.machine.postponed_resize {
+        if let Some(postponed) = &self.pod_state.postponed_resize {
             return Some(condition(
                 RESIZE_PENDING,
                 Some(postponed.reason),
@@ -237,7 +243,7 @@ impl<'a> StatusBuilder<'a> {
         }
         let slot_with_pending_resize = |container: &&Container| {
             let slot = self.slot(container)?;
-            self.machine
+            self.pod_state
                 .pending_limits(slot.current.as_ref()?, container)?;
             Some(slot)
         };
@@ -258,11 +264,11 @@ impl<'a> StatusBuilder<'a> {
     /// they are the resources in the container's definition.
     fn resources(&self, container: &Container) -> Option<ResourceRequirements> {
         let current = self.slot(container)?.current.as_ref()?;
-        let is_postponed = self.machine.postponed_resize.is_some();
+        let is_postponed = self.pod_state.postponed_resize.is_some();
         if !current.is_running() {
             return None;
         }
-        if is_postponed || self.machine.pending_limits(current, container).is_some() {
+        if is_postponed || self.pod_state.pending_limits(current, container).is_some() {
             let init = self.previous?.init_container_statuses.iter().flatten();
             let mut statuses = init.chain(self.previous?.container_statuses.iter().flatten());
             return statuses
@@ -291,14 +297,23 @@ impl<'a> StatusBuilder<'a> {
             .collect()
     }
 
-    fn container(&self, container: &Container, init: bool) -> ContainerStatus {
+    fn init_container(&self, container: &Container) -> ContainerStatus {
+        self.container_status(container, true)
+    }
+
+    /// The status of a main container or an ephemeral container.
+    fn ordinary_container(&self, container: &Container) -> ContainerStatus {
+        self.container_status(container, false)
+    }
+
+    fn container_status(&self, container: &Container, init: bool) -> ContainerStatus {
         let empty = Slot::default();
         let slot = self.slot(container).unwrap_or(&empty);
         let current = slot.current.as_ref();
         let will_restart = slot
             .effective_exit_code()
             .is_some_and(|code| should_restart(self.assignment, code, container, init));
-        let is_ending = self.machine.terminal_phase.is_some() || self.machine.is_deleted();
+        let is_ending = self.pod_state.terminal_phase.is_some() || self.pod_state.is_deleted();
         let restart_wait = slot.waiting.as_ref().filter(|_| will_restart && !is_ending);
         let terminated = |instance: &Instance| {
             let exit = instance.exit()?;
@@ -307,27 +322,27 @@ impl<'a> StatusBuilder<'a> {
                 ..ApiState::default()
             })
         };
-        let (state, last) = match current.map(|c| (c, &c.state)) {
+        let (state, last_state) = match current.map(|c| (c, &c.state)) {
             Some((_, ContainerState::Running { started_at })) if slot.is_up() || is_ending => {
                 let running = ContainerStateRunning {
-                    started_at: Some(time(*started_at)),
+                    started_at: Some(api_time(*started_at)),
                 };
                 let state = ApiState {
                     running: Some(running),
                     ..ApiState::default()
                 };
-                (state, slot.last.as_ref().and_then(terminated))
+                (state, slot.previous.as_ref().and_then(terminated))
             }
             Some((instance, ContainerState::Exited(_))) if restart_wait.is_none() => (
                 terminated(instance).unwrap_or_default(),
-                slot.last.as_ref().and_then(terminated),
+                slot.previous.as_ref().and_then(terminated),
             ),
             Some((instance, ContainerState::Exited(_))) => {
                 (self.waiting(slot, init), terminated(instance))
             }
             Some((_, ContainerState::Created | ContainerState::Running { .. })) | None => (
                 self.waiting(slot, init),
-                slot.last.as_ref().and_then(terminated),
+                slot.previous.as_ref().and_then(terminated),
             ),
         };
         let resources = self.resources(container);
@@ -346,7 +361,7 @@ impl<'a> StatusBuilder<'a> {
                 IMAGE_BYTES_MAX,
             ),
             image_id: current.map_or_else(String::new, |c| truncated(&c.image_id, IMAGE_BYTES_MAX)),
-            last_state: Some(last.unwrap_or_default()),
+            last_state: Some(last_state.unwrap_or_default()),
             name: container.name.clone(),
             ready,
             restart_count: current.map_or(0, |c| i32::try_from(c.attempt).unwrap_or(i32::MAX)),
@@ -377,7 +392,7 @@ impl<'a> StatusBuilder<'a> {
                     .to_owned(),
                 ),
                 message: self
-                    .machine
+                    .pod_state
                     .last_error
                     .as_deref()
                     .map(|last_error| self.shorten(last_error)),
@@ -399,7 +414,7 @@ impl<'a> StatusBuilder<'a> {
         ContainerStateTerminated {
             container_id: self.container_id(instance),
             exit_code: exit.code,
-            finished_at: Some(time(exit.finished_at)),
+            finished_at: Some(api_time(exit.finished_at)),
             message: (!exit.message.is_empty()).then(|| self.shorten(&exit.message)),
             reason: Some(
                 exit.reason
@@ -407,13 +422,14 @@ impl<'a> StatusBuilder<'a> {
                     .unwrap_or_else(|| default_reason.to_owned()),
             ),
             signal: None,
-            // 1970-01-01 for a container that never ran, as in the kubelet. Without a value, clients print year 1.
-            started_at: Some(time(exit.started_at.unwrap_or(Timestamp::UNIX_EPOCH))),
+            // Use 1970-01-01 for a container that never ran, as in the kubelet. Without a value, clients would print
+            // the year 1.
+            started_at: Some(api_time(exit.started_at.unwrap_or(Timestamp::UNIX_EPOCH))),
         }
     }
 }
 
-fn has_begun(slot: &Slot) -> bool {
+fn has_started_once(slot: &Slot) -> bool {
     slot.is_up() || slot.exit().is_some()
 }
 
@@ -430,16 +446,17 @@ impl ConditionValue {
         &self,
         name: &str,
         old: Option<&PodCondition>,
-        completed: bool,
+        has_pod_succeeded: bool,
         wall: Timestamp,
     ) -> PodCondition {
         let status = if self.is_true { "True" } else { "False" };
         let unchanged = old.filter(|old| old.status == status);
         let since = unchanged.and_then(|old| old.last_transition_time.clone());
-        let has_reason = !self.is_true || (completed && self.reason == Some("PodCompleted"));
+        let has_reason =
+            !self.is_true || (has_pod_succeeded && self.reason == Some("PodCompleted"));
         PodCondition {
-            last_transition_time: Some(since.unwrap_or_else(|| time(wall))),
-            message: (!self.is_true && !completed).then(|| self.message.clone()),
+            last_transition_time: Some(since.unwrap_or_else(|| api_time(wall))),
+            message: (!self.is_true && !has_pod_succeeded).then(|| self.message.clone()),
             reason: self.reason.filter(|_| has_reason).map(ToOwned::to_owned),
             status: status.to_owned(),
             type_: name.to_owned(),

@@ -1,5 +1,6 @@
 //! The resources that all pods of a machine share, and the thresholds for a shortage. Resources and thresholds are the
-//! same as in the kubelet, with one exception: a large disk is not short of space just because only 10% of it is free.
+//! same as in the kubelet, with one exception: a large disk is short of space only below [`DISK_FREE_BYTES_MIN`], even
+//! if that is less than 10% of the disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +15,11 @@ pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// here at once (the kubelet's `evictionPressureTransitionPeriod`).
 pub(super) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 /// Less free memory than this is a shortage, in bytes.
-const MEMORY_MIN: u64 = 100 << 20;
+const MEMORY_FREE_BYTES_MIN: u64 = 100 << 20;
 /// Less free disk than this is a shortage, in bytes.
-const DISK_MIN: u64 = 2 << 30;
+const DISK_FREE_BYTES_MIN: u64 = 2 << 30;
 /// On a small machine, the threshold is the capacity divided by this number, if the result is less than
-/// [`MEMORY_MIN`] or [`DISK_MIN`].
+/// [`MEMORY_FREE_BYTES_MIN`] or [`DISK_FREE_BYTES_MIN`].
 const THRESHOLD_DIVISOR: u64 = 10;
 
 /// The capacity of a resource, and the available amount.
@@ -63,7 +64,7 @@ impl Resource {
         }
     }
 
-    /// Whether too little is left.
+    /// Whether the available amount is below the threshold for a shortage.
     pub fn is_short(self, supply: Supply) -> bool {
         supply.available < self.threshold(supply)
     }
@@ -72,8 +73,8 @@ impl Resource {
     pub(super) fn threshold(self, supply: Supply) -> u64 {
         let fraction = supply.capacity / THRESHOLD_DIVISOR;
         match self {
-            Self::Memory => fraction.min(MEMORY_MIN),
-            Self::Disk => fraction.min(DISK_MIN),
+            Self::Memory => fraction.min(MEMORY_FREE_BYTES_MIN),
+            Self::Disk => fraction.min(DISK_FREE_BYTES_MIN),
             Self::Pids => fraction,
         }
     }
@@ -81,14 +82,14 @@ impl Resource {
 
 /// A pod's usage of the node's disk, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodFiles {
-    /// By emptyDir volume.
+pub struct PodDiskUse {
+    /// The bytes in each emptyDir volume, by volume name.
     pub volumes: BTreeMap<String, u64>,
-    /// Logs and the containers' own files, by container.
+    /// The bytes of each container's logs and own files, by container name.
     pub containers: BTreeMap<String, u64>,
 }
 
-impl PodFiles {
+impl PodDiskUse {
     /// The sum over all volumes and containers.
     pub fn total(&self) -> u64 {
         self.volumes.values().chain(self.containers.values()).sum()
@@ -97,13 +98,13 @@ impl PodFiles {
 
 /// A measurement of a machine's available resources and of the pods' usage. Unknown values are absent.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Supplies {
+pub struct Measurement {
     /// The capacity and the available amount of each resource.
-    pub left: BTreeMap<Resource, Supply>,
+    pub resources: BTreeMap<Resource, Supply>,
     /// The usage of the pods' containers; only needed if memory is short.
-    pub usage: Vec<PodUsage>,
+    pub container_usage: Vec<PodUsage>,
     /// The disk usage of the pods that [`super::Agent::pods_to_measure`] lists.
-    pub files: BTreeMap<Uid, PodFiles>,
+    pub disk_usage: BTreeMap<Uid, PodDiskUse>,
 }
 
 /// Formats bytes as a Kubernetes quantity, such as `100Mi`.

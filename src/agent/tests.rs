@@ -38,24 +38,24 @@ fn node() -> NodeInfo {
     }
 }
 
-/// An agent, a simulated runtime, and the objects that the leader has stored.
+/// An agent, a simulated runtime, and the pods and ConfigMaps that the leader has stored.
 struct World {
     agent: Agent,
     now: Duration,
     leader_term: LeaderTerm,
-    objects: BTreeMap<String, Value>,
-    maps: BTreeMap<String, Value>,
+    pods: BTreeMap<String, Value>, // pods, by UID
+    maps: BTreeMap<String, Value>, // the data of ConfigMaps, by name
     inventory: Inventory,
-    failures: BTreeMap<String, Failure>,
+    failures: BTreeMap<String, Failure>, // by the name of an image, a container or an operation
     hanging_tickets: BTreeSet<u64>,
     hanging_operation: Option<String>,
-    /// Assigned pods are sent as fresh: no other node can ever have run them.
+    /// Whether assigned pods are marked as `fresh`, which means that no other node can ever have run them.
     fresh: bool,
     last_id: u32,
     /// The result of each kind of probe. Kinds that are not listed succeed.
     verdicts: BTreeMap<&'static str, Verdict>,
     /// Probes that have begun since the last tick.
-    pending_probes: Vec<(Box<Probing>, Verdict)>,
+    pending_probes: Vec<(Box<PlannedProbe>, Verdict)>,
     output: String,
 }
 
@@ -65,7 +65,7 @@ impl World {
             agent: Agent::new(node()),
             now: Duration::ZERO,
             leader_term: LeaderTerm { epoch: 0, term: 1 },
-            objects: BTreeMap::new(),
+            pods: BTreeMap::new(),
             maps: BTreeMap::new(),
             inventory: Inventory::default(),
             failures: BTreeMap::new(),
@@ -100,7 +100,7 @@ impl World {
 
     fn listing(&self) -> Input {
         Input::Listed {
-            performed: self.agent.performed(),
+            ended_count: self.agent.ended_count(),
             inventory: self.inventory.clone(),
         }
     }
@@ -128,7 +128,7 @@ impl World {
             Action::Report(report) => {
                 let uid = report.pod.uid.clone();
                 writeln!(self.output, "  {}", summary(&report)).unwrap();
-                if let Some(object) = self.objects.get_mut(&uid) {
+                if let Some(object) = self.pods.get_mut(&uid) {
                     object["status"] = serde_json::to_value(&report.status).unwrap();
                 }
                 None
@@ -139,7 +139,7 @@ impl World {
                 operation,
             } => {
                 let should_hang = self.hanging_operation.as_deref() == Some(operation.name());
-                let outcome = self.operate(&operation, &uid, should_hang);
+                let outcome = self.log_and_apply(&operation, &uid, should_hang);
                 if should_hang {
                     self.hanging_tickets.insert(ticket);
                     return None;
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    fn operate(&mut self, operation: &Operation, uid: &str, should_hang: bool) -> Outcome {
+    fn log_and_apply(&mut self, operation: &Operation, uid: &str, should_hang: bool) -> Outcome {
         let name = operation.name();
         let subject = match operation {
             Operation::EnsureImage { image, policy, .. } => format!("{image} {policy:?}"),
@@ -230,7 +230,7 @@ impl World {
                 }
             }
             Operation::StopContainer { id, .. } => {
-                self.exit_containers(|c| c.id == *id, 143);
+                self.exit_containers(|c| c.id == *id, 143); // 128 + SIGTERM
                 Outcome::Done
             }
             Operation::RemoveContainer { id } => {
@@ -310,28 +310,28 @@ impl Runner for World {
 }
 
 impl World {
-    /// Commands for the leader.
+    /// Runs a command that plays the leader's part. Returns false if `name` is not such a command.
     fn leader_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
             // pod UID SPEC
             "pod" => {
                 let uid = words.word()?;
                 let object = object(uid, words.word()?)?;
-                self.objects.insert(uid.to_owned(), object);
+                self.pods.insert(uid.to_owned(), object);
             }
             // unique UID: gives the pod a StatefulSet as its owner, which makes the pod unique.
             "unique" => {
-                let object = self.objects.get_mut(words.word()?).ok_or("no such pod")?;
+                let object = self.pods.get_mut(words.word()?).ok_or("no such pod")?;
                 object["metadata"]["ownerReferences"] = json!([
                     {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true}
                 ]);
             }
             "fresh" => self.fresh = !self.fresh,
-            // lease UNTIL [START]
+            // lease UNTIL [start]: grants a lease until that second. With `start`, unique pods may also start.
             "lease" => {
                 let until = Duration::from_secs(words.number()?);
                 let (leader_term, start) = (self.leader_term, words.word().is_ok());
-                self.feed(Input::Leased(Leased {
+                self.feed(Input::LeaseGrant(LeaseGrant {
                     leader_term,
                     until,
                     start,
@@ -342,7 +342,7 @@ impl World {
                 let name = words.word()?.to_owned();
                 self.maps.insert(name, serde_json::from_str(words.word()?)?);
             }
-            // full [UID…], assign UID…
+            // full [UID…] sends the node's complete set of pods. assign UID… adds or updates pods.
             "full" | "assign" => {
                 let uids: Vec<&str> = words.0.by_ref().collect();
                 self.send_desired(name == "full", &uids, Vec::new());
@@ -355,7 +355,7 @@ impl World {
             "delete" => {
                 let uid = words.word()?;
                 let grace: i64 = words.number()?;
-                let meta = &mut self.objects.get_mut(uid).ok_or("no such pod")?["metadata"];
+                let meta = &mut self.pods.get_mut(uid).ok_or("no such pod")?["metadata"];
                 meta["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
                 meta["deletionGracePeriodSeconds"] = json!(grace);
                 self.send_desired(false, &[uid], Vec::new());
@@ -363,7 +363,7 @@ impl World {
             // restore UID: undoes the pod's deletion, as if the leader had restored an older state.
             "restore" => {
                 let uid = words.word()?;
-                let meta = &mut self.objects.get_mut(uid).ok_or("no such pod")?["metadata"];
+                let meta = &mut self.pods.get_mut(uid).ok_or("no such pod")?["metadata"];
                 meta["deletionTimestamp"].take();
             }
             // leader_term EPOCH TERM
@@ -378,28 +378,28 @@ impl World {
         Ok(true)
     }
 
-    /// Commands for the runtime and its containers.
+    /// Runs a command for the runtime and its containers. Returns false if `name` is not such a command.
     fn runtime_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
             "list" => {
-                let listed = self.listing();
-                self.feed(listed);
+                let listing_input = self.listing();
+                self.feed(listing_input);
             }
             // exit UID CONTAINER CODE
             "exit" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let code = words.number()?;
                 self.exit_containers(|c| c.pod.uid == uid && c.name == name, code);
-                let listed = self.listing();
-                self.feed(listed);
+                let listing_input = self.listing();
+                self.feed(listing_input);
             }
             "kill-sandbox" => {
                 let uid = words.word()?;
                 let mut sandboxes = self.inventory.sandboxes.iter_mut();
                 let sandbox = sandboxes.find(|s| s.pod.uid == uid).ok_or("no sandbox")?;
                 sandbox.running = false;
-                let listed = self.listing();
-                self.feed(listed);
+                let listing_input = self.listing();
+                self.feed(listing_input);
             }
             "lose" => {
                 let uid = words.word()?;
@@ -419,12 +419,12 @@ impl World {
                 self.failures.insert(what, failure);
             }
             "mend" => self.failures.clear(),
-            // hang OPERATION
+            // hang OPERATION: from now on, operations of this kind never end.
             "hang" => self.hanging_operation = Some(words.word()?.to_owned()),
-            // stops UID: operations that hang end, and the pod's containers are killed.
+            // stops UID: operations that hang end, and all containers are killed.
             "stops" => {
                 self.hanging_operation = None;
-                self.exit_containers(|_| true, 137);
+                self.exit_containers(|_| true, 137); // 128 + SIGKILL
                 let uid = words.word()?;
                 self.end_hanging(uid);
             }
@@ -464,7 +464,7 @@ impl World {
 
     fn agent_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
-            // restart-agent [LOSES-LEASES]
+            // restart-agent [loses-leases]: without the argument, the new agent inherits the leases.
             "restart-agent" => {
                 let leases = self.agent.leases();
                 self.agent = Agent::new(node());
@@ -472,7 +472,7 @@ impl World {
                     self.agent.inherit_leases(leases);
                 }
             }
-            // wait SECONDS: one tick a second.
+            // wait SECONDS: advances the clock, with one tick each second.
             "wait" => {
                 for _ in 0..words.number::<u64>()? {
                     self.now += Duration::from_secs(1);
@@ -500,7 +500,7 @@ impl World {
                 };
                 self.verdicts.insert(kind, verdict);
             }
-            // log-of UID CONTAINER
+            // log-of UID CONTAINER: prints the ids of the container's newest and previous start.
             "log-of" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let newest = self.agent.container_id(uid, name, false);
@@ -579,18 +579,18 @@ fn a_container_that_never_ran_reports_the_unix_epoch_as_its_start_time() {
     let mut world = World::new();
     world.now = Duration::from_secs(1_000_000);
     let spec = r#"{"restartPolicy":"Never","containers":[{"name":"bad","image":"i:1"}]}"#;
-    world.objects.insert("p".into(), object("p", spec).unwrap());
+    world.pods.insert("p".into(), object("p", spec).unwrap());
     world.failures.insert("bad".into(), Failure::Start);
     world.feed(world.listing());
     world.send_desired(true, &["p"], Vec::new());
-    let ended = "/status/containerStatuses/0/state/terminated";
-    let first = world.objects["p"].pointer(ended).unwrap().clone();
+    let terminated = "/status/containerStatuses/0/state/terminated";
+    let first = world.pods["p"].pointer(terminated).unwrap().clone();
     assert_eq!(first["reason"], "StartError");
     assert_eq!(first["startedAt"], "1970-01-01T00:00:00Z");
     assert_eq!(first["finishedAt"], "1970-01-12T13:46:40Z");
-    // A new agent only has the pod's status.
+    // A restarted agent knows only the pod's stored status, and should report the same state.
     world.agent = Agent::new(node());
     world.feed(world.listing());
     world.send_desired(true, &["p"], Vec::new());
-    assert_eq!(world.objects["p"].pointer(ended), Some(&first));
+    assert_eq!(world.pods["p"].pointer(terminated), Some(&first));
 }

@@ -13,12 +13,12 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use serde::{Deserialize, Serialize};
 
 use super::hash::spec_hash;
-use super::maps::{ByName, Referred};
+use super::maps::{DataByName, ReferencedObjects};
 use super::resolver::Resolver;
 use crate::resource::cache::pods::ephemeral_containers;
-use crate::resource::cache::reads::{Read, reads};
+use crate::resource::cache::reads::{ReadTarget, reads};
 
-/// A pod's UID. Everything on a node is looked up by it.
+/// A pod's UID. A node looks up all data of a pod by this UID.
 pub type Uid = String;
 
 /// Identifies the pod that a sandbox, container or volume belongs to. Runtimes store these fields in labels, so that a
@@ -40,10 +40,11 @@ pub struct PodRef {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredPod {
     pub(super) pod: Pod,
-    /// No other node can ever have run this pod. If it is unique, it may start with its first lease.
+    /// No other node can ever have run this pod. If the pod is unique, it may therefore start as soon as it gets its
+    /// first lease.
     pub(super) fresh: bool,
     /// The ConfigMaps, Secrets and claims that the pod refers to.
-    pub(super) reads: BTreeSet<Read>,
+    pub(super) reads: BTreeSet<ReadTarget>,
     /// The hash of each container's definition, by container name.
     pub(super) hashes: BTreeMap<String, String>,
 }
@@ -80,18 +81,21 @@ pub struct Assignment {
     /// The pod's ephemeral containers, converted to the type of ordinary containers.
     pub ephemeral: Vec<Container>,
     /// The ConfigMaps that it refers to, by name.
-    pub config_maps: ByName,
+    pub config_maps: DataByName,
     /// The Secrets that it refers to, by name.
-    pub secrets: ByName,
-    /// The volumes of its claims, by the claim's name.
-    pub claims: ByName,
+    pub secrets: DataByName,
+    /// The PersistentVolumes that its PersistentVolumeClaims are bound to, by the claim's name.
+    pub claims: DataByName,
 }
 
 impl Assignment {
     /// Sets the objects that the pod refers to.
-    pub(super) fn set_referred(&mut self, referred: Referred) {
-        (self.config_maps, self.secrets, self.claims) =
-            (referred.config_maps, referred.secrets, referred.claims);
+    pub(super) fn set_referenced(&mut self, referenced: ReferencedObjects) {
+        (self.config_maps, self.secrets, self.claims) = (
+            referenced.config_maps,
+            referenced.secrets,
+            referenced.claims,
+        );
     }
 }
 
@@ -119,10 +123,10 @@ pub struct SandboxSpec {
     /// Its containers see each other's processes.
     #[serde(default)]
     pub share_processes: bool,
-    /// Whether root in its containers is root of the host.
+    /// The pod's user namespace. It decides whether root in the containers is also root on the host.
     #[serde(default)]
     pub users: PodUsers,
-    /// Ports to publish on the host; empty under `host_network`.
+    /// Ports to publish on the host; empty if `host_network` is set.
     pub ports: Vec<PortMapping>,
     /// Lines for the hosts file: address and names.
     pub host_aliases: Vec<(String, Vec<String>)>,
@@ -136,7 +140,8 @@ pub struct SandboxSpec {
     /// Sysctls for its own network and IPC namespaces.
     #[serde(default)]
     pub sysctls: BTreeMap<String, String>,
-    /// The pod may access the cloud's metadata service. That service treats the pod's requests as the machine's own.
+    /// The pod may access the cloud's metadata service. That service treats the pod's requests as if they came from the
+    /// machine itself.
     #[serde(default)]
     pub asks_cloud: bool,
     /// Seconds that its containers get to stop if the agent no longer has the pod's definition.
@@ -156,8 +161,9 @@ pub enum PodUsers {
 }
 
 impl PodUsers {
-    /// Fails if the pod requires its own user namespace. `reason` explains why this node cannot provide one.
-    pub fn allow_host(self, reason: &str) -> Result<(), String> {
+    /// Checks that the pod may run in the host's user namespace. Fails if the pod requires its own namespace. `reason`
+    /// explains why this node cannot provide one.
+    pub fn check_host_users_allowed(self, reason: &str) -> Result<(), String> {
         if self != Self::Own {
             return Ok(());
         }
@@ -195,7 +201,7 @@ pub struct PortMapping {
     pub container_port: u16,
     /// Port on the host.
     pub host_port: u16,
-    /// Host's address to listen on; all if absent.
+    /// The host address to listen on; all addresses if absent.
     pub host_ip: Option<IpAddr>,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
@@ -262,7 +268,7 @@ pub struct ContainerSpec {
     /// Sees the processes of the pod's other containers.
     #[serde(default)]
     pub share_processes: bool,
-    /// The id of another running container. This container sees the processes of that container.
+    /// The id of another running container whose processes this container sees.
     #[serde(default)]
     pub beside: Option<String>,
     /// Standard input stays open.
@@ -309,7 +315,7 @@ pub struct SharedLimits {
 pub const CPU_PERIOD_US: u64 = 100_000;
 
 /// The number of user and group ids in a pod's own user namespace, as in Kubernetes.
-pub const POD_USERS: u32 = 65_536;
+pub const USER_IDS_PER_POD: u32 = 65_536;
 
 /// One mount of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -375,14 +381,14 @@ pub enum VolumeContent {
         /// Its size.
         bytes: u64,
     },
-    /// A folder of an NFS server. It stays when the pod ends.
+    /// A folder on an NFS server. The folder stays when the pod ends.
     Nfs {
         /// `SERVER:/PATH`.
         source: String,
         /// Options of mount(8).
         options: Vec<String>,
     },
-    /// A folder of an SMB server (CIFS). It stays when the pod ends.
+    /// A folder on an SMB server (CIFS). The folder stays when the pod ends.
     Smb {
         /// `//SERVER/SHARE`.
         source: String,
@@ -391,7 +397,7 @@ pub enum VolumeContent {
         /// The account to log in with; a guest if absent.
         login: Option<Login>,
     },
-    /// The folder of a PersistentVolume. It must exist, and stays when the pod ends.
+    /// The folder of a `local` PersistentVolume. The folder must exist, and stays when the pod ends.
     Folder {
         /// Absolute.
         path: String,
@@ -400,7 +406,7 @@ pub enum VolumeContent {
     HostPath {
         /// Absolute.
         path: String,
-        /// What must exist there, or is created.
+        /// What must exist at the path, or what is created there.
         kind: HostPathType,
     },
 }
@@ -419,7 +425,7 @@ pub struct Login {
 /// What must exist at a path on the host (`hostPath.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HostPathType {
-    /// No type given: anything that exists there, otherwise a new directory.
+    /// No type is given. Anything at the path is accepted. If nothing exists there, a directory is created.
     Any,
     /// A directory, created if nothing exists there.
     DirectoryOrCreate,

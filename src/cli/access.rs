@@ -18,12 +18,12 @@ use super::{edges, kubeconfig};
 pub(super) const CREDENTIALS_HINT: &str =
     "use --secret FILE, or a kubeconfig that `kagero kubeconfig` made";
 /// The API's address if none is configured: the default of `kagero run`.
-const SERVER_DEFAULT: &str = "127.0.0.1:6443";
+const API_ADDRESS_DEFAULT: &str = "127.0.0.1:6443";
 
-/// An API, and the credentials for it.
+/// The address of a cluster's API, and the credentials for that API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// Its `host:port`.
+    /// The API's `host:port`.
     pub address: String,
     /// `None` means plain HTTP. Only nodes without a secret serve plain HTTP, and only on loopback.
     pub credentials: Option<Credentials>,
@@ -31,9 +31,9 @@ pub struct Access {
 
 impl Access {
     /// Finds the credentials for the API at `host:port`. If a secret is given, the credentials are derived from the
-    /// secret. Otherwise they come from the kubeconfig's current context. For a loopback address, that context is only
-    /// used if it names the same address.
-    pub async fn to(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
+    /// secret. Otherwise they come from the kubeconfig's current context. For a loopback address, the context is only
+    /// used if its server has that address. If not, plain HTTP is used.
+    pub async fn for_address(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         let address = address.to_owned();
         if let Some(source) = secret {
             let credentials = Some(Credentials::administrator(&source.read().await?)?);
@@ -44,11 +44,14 @@ impl Access {
         }
         let is_local = is_loopback(&address);
         let kubeconfig_path = kubeconfig::default_path().filter(|path| path.exists());
-        let current = kubeconfig_path.map(|path| Self::of_kubeconfig(&path));
-        match current {
+        let context_access = kubeconfig_path.map(|path| Self::from_kubeconfig(&path));
+        match context_access {
             // An unusable kubeconfig must not prevent access to a node on this machine.
-            Some(Ok(current)) if current.address == address || !is_local => {
-                Ok(Self { address, ..current })
+            Some(Ok(context_access)) if context_access.address == address || !is_local => {
+                Ok(Self {
+                    address,
+                    ..context_access
+                })
             }
             Some(Err(error)) if !is_local => Err(error),
             None if !is_local => bail!("no credentials for {address}: {CREDENTIALS_HINT}"),
@@ -59,17 +62,17 @@ impl Access {
         }
     }
 
-    /// The API to use if the user names none: the current context of kubectl's kubeconfig. With a secret, or without a
-    /// kubeconfig, it is the node on this machine.
-    pub async fn without_address(secret: Option<&SecretSource>) -> anyhow::Result<Self> {
+    /// Finds the API to use if the user gives no address. This is the server of the kubeconfig's current context. If a
+    /// secret is given, or if there is no kubeconfig, the node on this machine is used instead.
+    pub async fn for_default_address(secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         match kubeconfig::default_path().filter(|path| path.exists()) {
-            Some(path) if secret.is_none() => Self::of_kubeconfig(&path),
-            _ => Self::to(SERVER_DEFAULT, secret).await,
+            Some(path) if secret.is_none() => Self::from_kubeconfig(&path),
+            _ => Self::for_address(API_ADDRESS_DEFAULT, secret).await,
         }
     }
 
-    /// The current context of a kubeconfig.
-    pub fn of_kubeconfig(path: &Path) -> anyhow::Result<Self> {
+    /// Reads the address and the credentials from a kubeconfig's current context.
+    pub fn from_kubeconfig(path: &Path) -> anyhow::Result<Self> {
         let context = kubeconfig::current_context(path)?;
         Ok(Self {
             address: context.address,
@@ -87,7 +90,7 @@ impl Access {
     }
 }
 
-/// Reads a secret's file.
+/// Reads the cluster's secret from a file.
 pub fn read_secret(path: &Path) -> anyhow::Result<ClusterSecret> {
     let path_text = path.display();
     let text = fs::read_to_string(path).with_context(|| format!("--secret {path_text}"))?;

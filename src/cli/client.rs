@@ -1,5 +1,4 @@
-//! [`Client`]: a small HTTP client for the Kubernetes API over any [`Network`], with JSON requests and answers and with
-//! watches.
+//! [`Client`]: a small HTTP client for the Kubernetes API over any [`Network`]. It supports JSON requests and watches.
 //!
 //! The client opens a new connection for each request, so that it notices a dead node when it connects. It never
 //! retries, and supports neither redirects nor compression. The [`Network`] provides TLS and the user's certificate
@@ -21,9 +20,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::env::network::Network;
 
 /// Default timeout of a request: longer than an election, but short enough for a person who waits.
-pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The maximum size of a response, in bytes. This is too little for a list of 150,000 pods.
+/// The maximum size of a response, in bytes. A list of all pods of a very large cluster (150,000 pods) exceeds this
+/// limit.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of one line of a watch, in bytes. An object has at most 1.5 MB.
@@ -32,7 +32,7 @@ pub const WATCH_LINE_BYTES_MAX: usize = 4 << 20;
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No server listens there, or the network is broken.
+    /// No server listens at the address, or the network is broken.
     #[error("cannot connect to {address}: {error}")]
     Connect {
         /// The `host:port` of the server.
@@ -41,12 +41,12 @@ pub enum ClientError {
         error: std::io::Error,
     },
     /// The answer was not complete in time. The request may have been carried out.
-    #[error("no answer from {address} within {deadline:?}")]
-    Deadline {
+    #[error("no answer from {address} within {timeout:?}")]
+    Timeout {
         /// The `host:port` of the server.
         address: String,
         /// The timeout.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// The connection broke, or the server does not use HTTP. The request may have been carried out.
     #[error("the connection to {address} failed: {error}")]
@@ -113,23 +113,23 @@ impl Patch {
 pub struct Client {
     network: Rc<dyn Network>,
     address: String,
-    deadline: Duration,
+    timeout: Duration,
 }
 
 impl Client {
-    /// A client of the API at `address` (`host:port`).
+    /// Creates a client of the API at `address` (`host:port`).
     pub fn new(network: Rc<dyn Network>, address: impl Into<String>) -> Self {
         Self {
             network,
             address: address.into(),
-            deadline: DEADLINE_DEFAULT,
+            timeout: TIMEOUT_DEFAULT,
         }
     }
 
     /// Sets the timeout of each request, connecting included.
     #[must_use]
-    pub fn with_deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = deadline;
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
@@ -140,25 +140,25 @@ impl Client {
 
     /// GET of an object or list.
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.json(Method::GET, path, None).await
+        self.request_json(Method::GET, path, None).await
     }
 
     /// GET as text (`/readyz`, `/metrics`, logs).
     pub async fn text(&self, path: &str) -> Result<String, ClientError> {
-        let body = self.read_response(Method::GET, path, None).await?;
+        let body = self.request_bytes(Method::GET, path, None).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
     /// POST of an object.
     pub async fn post(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
         let body = Some(("application/json", object));
-        self.json(Method::POST, path, body).await
+        self.request_json(Method::POST, path, body).await
     }
 
     /// PUT of an object.
     pub async fn put(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
         let body = Some(("application/json", object));
-        self.json(Method::PUT, path, body).await
+        self.request_json(Method::PUT, path, body).await
     }
 
     /// PATCH of an object.
@@ -169,46 +169,48 @@ impl Client {
         patch: &Value,
     ) -> Result<Value, ClientError> {
         let body = Some((patch_type.content_type(), patch));
-        self.json(Method::PATCH, path, body).await
+        self.request_json(Method::PATCH, path, body).await
     }
 
     /// DELETE of an object.
     pub async fn delete(&self, path: &str) -> Result<Value, ClientError> {
-        self.json(Method::DELETE, path, None).await
+        self.request_json(Method::DELETE, path, None).await
     }
 
     /// Opens a watch. `path` must contain `watch=true`. The client's timeout only applies until the response begins.
-    /// After that, each call of [`Lines::next`] takes its own timeout.
-    pub async fn watch(&self, path: &str) -> Result<Lines, ClientError> {
-        let until = Instant::now() + self.deadline;
-        let response = timeout_at(until, self.send(Method::GET, path, None));
+    /// After that, each call of [`WatchStream::next`] takes its own timeout.
+    pub async fn watch(&self, path: &str) -> Result<WatchStream, ClientError> {
+        let deadline = Instant::now() + self.timeout;
+        let response = timeout_at(deadline, self.send(Method::GET, path, None));
         let response = response.await.map_err(|_| self.timeout_error())??;
         if !response.status().is_success() {
             let code = response.status().as_u16();
-            let body = timeout_at(until, self.read_body(response.into_body()));
+            let body = timeout_at(deadline, self.read_body(response.into_body()));
             return Err(status_error(
                 code,
                 &body.await.map_err(|_| self.timeout_error())??,
             ));
         }
-        Ok(Lines {
+        Ok(WatchStream {
             address: self.address.clone(),
             body: response.into_body(),
             buffer: BytesMut::new(),
         })
     }
 
-    async fn json(
+    /// Sends a request, and parses the response as JSON. `body` is the request's content type and content.
+    async fn request_json(
         &self,
         method: Method,
         path: &str,
         body: Option<(&'static str, &Value)>,
     ) -> Result<Value, ClientError> {
-        let bytes = self.read_response(method, path, body).await?;
+        let bytes = self.request_bytes(method, path, body).await?;
         Ok(serde_json::from_slice(&bytes)?)
     }
 
-    async fn read_response(
+    /// Sends a request, and returns the response's body. The client's timeout applies to the whole exchange.
+    async fn request_bytes(
         &self,
         method: Method,
         path: &str,
@@ -224,7 +226,7 @@ impl Client {
                 Err(status_error(status.as_u16(), &bytes))
             }
         };
-        let response = tokio::time::timeout(self.deadline, exchange).await;
+        let response = tokio::time::timeout(self.timeout, exchange).await;
         response.map_err(|_| self.timeout_error())?
     }
 
@@ -250,13 +252,13 @@ impl Client {
             address: self.address.clone(),
             error,
         })?;
-        let broken = |error| self.connection_error(error);
+        let to_client_error = |error| self.connection_error(error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
-            .map_err(broken)?;
+            .map_err(to_client_error)?;
         // The task ends when the response has been read or dropped. Connection errors appear when the response is read.
         tokio::task::spawn_local(connection);
-        sender.send_request(request).await.map_err(broken)
+        sender.send_request(request).await.map_err(to_client_error)
     }
 
     async fn read_body(&self, mut body: Incoming) -> Result<Bytes, ClientError> {
@@ -264,7 +266,7 @@ impl Client {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| self.connection_error(error))?;
             let Ok(data) = frame.into_data() else {
-                continue; // trailers
+                continue; // the frame has HTTP trailers instead of data
             };
             if buffer.len() + data.len() > RESPONSE_BYTES_MAX {
                 return Err(ClientError::TooLong(RESPONSE_BYTES_MAX));
@@ -282,26 +284,26 @@ impl Client {
     }
 
     fn timeout_error(&self) -> ClientError {
-        ClientError::Deadline {
+        ClientError::Timeout {
             address: self.address.clone(),
-            deadline: self.deadline,
+            timeout: self.timeout,
         }
     }
 }
 
 /// The events of an open watch. Dropping it closes the connection.
 #[derive(Debug)]
-pub struct Lines {
+pub struct WatchStream {
     address: String,
     body: Incoming,
     buffer: BytesMut,
 }
 
-impl Lines {
+impl WatchStream {
     /// The next event (`{"type", "object"}`); `None` when the server has ended the watch. If none arrives within
-    /// `wait_max`, returns [`ClientError::Deadline`], and the watch can still be used.
-    pub async fn next(&mut self, wait_max: Duration) -> Result<Option<Value>, ClientError> {
-        let until = Instant::now() + wait_max;
+    /// `timeout`, returns [`ClientError::Timeout`], and the watch can still be used.
+    pub async fn next(&mut self, timeout: Duration) -> Result<Option<Value>, ClientError> {
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(line) = take_line(&mut self.buffer) {
                 return Ok(Some(serde_json::from_slice(&line)?));
@@ -309,10 +311,10 @@ impl Lines {
             if self.buffer.len() > WATCH_LINE_BYTES_MAX {
                 return Err(ClientError::TooLong(WATCH_LINE_BYTES_MAX));
             }
-            let frame = timeout_at(until, self.body.frame()).await;
-            let frame = frame.map_err(|_| ClientError::Deadline {
+            let frame = timeout_at(deadline, self.body.frame()).await;
+            let frame = frame.map_err(|_| ClientError::Timeout {
                 address: self.address.clone(),
-                deadline: wait_max,
+                timeout,
             })?;
             match frame {
                 None => return Ok(None),
@@ -346,15 +348,15 @@ fn take_line(buffer: &mut BytesMut) -> Option<Bytes> {
 fn status_error(code: u16, body: &[u8]) -> ClientError {
     const SHOWN_CHARS_MAX: usize = 200;
     let status: Value = serde_json::from_slice(body).unwrap_or_default();
-    let text = |member: &str| status[member].as_str().map(str::to_owned);
-    let beginning = || {
+    let status_field = |field: &str| status[field].as_str().map(str::to_owned);
+    let body_start = || {
         let text = String::from_utf8_lossy(body);
         text.trim().chars().take(SHOWN_CHARS_MAX).collect()
     };
     ClientError::Refused {
         code,
-        reason: text("reason").unwrap_or_default(),
-        message: text("message").unwrap_or_else(beginning),
+        reason: status_field("reason").unwrap_or_default(),
+        message: status_field("message").unwrap_or_else(body_start),
     }
 }
 

@@ -13,10 +13,10 @@ use super::*;
 use crate::env::network::{BoxStream, Listener};
 
 /// A network with one connection. The test holds the server's end of that connection.
-struct OnePipe(RefCell<Option<DuplexStream>>);
+struct SingleConnectionNetwork(RefCell<Option<DuplexStream>>);
 
 #[async_trait(?Send)]
-impl Network for OnePipe {
+impl Network for SingleConnectionNetwork {
     async fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -30,7 +30,7 @@ impl Network for OnePipe {
 
 fn client_and_server() -> (Client, DuplexStream) {
     let (client_end, server_end) = tokio::io::duplex(64 << 10);
-    let network = Rc::new(OnePipe(RefCell::new(Some(client_end))));
+    let network = Rc::new(SingleConnectionNetwork(RefCell::new(Some(client_end))));
     (Client::new(network, "api:6443"), server_end)
 }
 
@@ -61,8 +61,8 @@ async fn respond(server: &mut DuplexStream, status: &str, body: &str) {
 }
 
 #[tokio::test]
-async fn a_patch_carries_its_type_and_returns_the_object() {
-    let work = async {
+async fn a_patch_request_has_its_content_type_and_returns_the_object() {
+    let test = async {
         let (client, mut server) = client_and_server();
         let path = "/api/v1/namespaces/default/configmaps/a";
         let serve = async {
@@ -78,12 +78,12 @@ async fn a_patch_carries_its_type_and_returns_the_object() {
         assert!(request.ends_with(r#"{"data":{"k":"w"}}"#));
         assert_eq!(object.unwrap()["data"]["k"], "w");
     };
-    LocalSet::new().run_until(work).await;
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
-async fn an_error_response_carries_the_status() {
-    let work = async {
+async fn an_error_has_the_code_reason_and_message_of_the_response() {
+    let test = async {
         let (client, mut server) = client_and_server();
         let serve = async {
             read_request(&mut server).await;
@@ -97,36 +97,37 @@ async fn an_error_response_carries_the_status() {
         let message = error.to_string();
         assert_eq!(message, "pods \"a\" not found (NotFound, HTTP 404)");
     };
-    LocalSet::new().run_until(work).await;
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
-async fn failed_connection_names_the_address() {
-    let work = async {
+async fn the_error_for_a_failed_connection_names_the_address() {
+    let test = async {
         let (client, _server) = client_and_server();
-        client.network.connect("once").await.unwrap();
+        // Use up the network's only connection, so that the client's connection is refused.
+        client.network.connect("any").await.unwrap();
         let error = client.get("/").await.unwrap_err().to_string();
         assert!(error.starts_with("cannot connect to api:6443"), "{error}");
     };
-    LocalSet::new().run_until(work).await;
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_without_a_response_times_out() {
-    let work = async {
+    let test = async {
         let (client, _server) = client_and_server();
-        let client = client.with_deadline(Duration::from_secs(3));
+        let client = client.with_timeout(Duration::from_secs(3));
         let started_at = Instant::now();
         let error = client.get("/readyz").await.unwrap_err();
-        assert!(matches!(error, ClientError::Deadline { .. }), "{error}");
+        assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
         assert_eq!(started_at.elapsed().as_secs(), 3);
     };
-    LocalSet::new().run_until(work).await;
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
 async fn a_watch_joins_lines_split_across_chunks_and_ends_with_the_stream() {
-    let work = async {
+    let test = async {
         let (client, mut server) = client_and_server();
         let serve = async {
             read_request(&mut server).await;
@@ -143,9 +144,9 @@ async fn a_watch_joins_lines_split_across_chunks_and_ends_with_the_stream() {
             server.write_all(b"0\r\n\r\n").await.unwrap();
         };
         let watch = async {
-            let mut lines = client.watch("/api/v1/pods?watch=true").await.unwrap();
+            let mut stream = client.watch("/api/v1/pods?watch=true").await.unwrap();
             let mut types = Vec::new();
-            while let Some(event) = lines.next(DEADLINE_DEFAULT).await.unwrap() {
+            while let Some(event) = stream.next(TIMEOUT_DEFAULT).await.unwrap() {
                 types.push(event["type"].as_str().unwrap().to_owned());
             }
             types
@@ -153,12 +154,12 @@ async fn a_watch_joins_lines_split_across_chunks_and_ends_with_the_stream() {
         let ((), types) = tokio::join!(serve, watch);
         assert_eq!(types, ["ADDED", "DELETED"]);
     };
-    LocalSet::new().run_until(work).await;
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
 async fn a_refused_watch_is_an_error() {
-    let work = async {
+    let test = async {
         let (client, mut server) = client_and_server();
         let serve = async {
             read_request(&mut server).await;
@@ -169,5 +170,5 @@ async fn a_refused_watch_is_an_error() {
         let ((), result) = tokio::join!(serve, client.watch(path));
         assert_eq!(result.unwrap_err().code(), Some(410));
     };
-    LocalSet::new().run_until(work).await;
+    LocalSet::new().run_until(test).await;
 }

@@ -1,7 +1,7 @@
-//! [`Cluster`]: a cluster of `kagero run` processes on this machine's loopback interface, for `dev` and `demo`.
+//! [`LocalCluster`]: a cluster of `kagero run` processes on this machine's loopback interface, for `dev` and `demo`.
 //!
-//! Each node is a process of this program with its ordinary flags. The cluster owns the processes, their pods, and one
-//! directory on a tmpfs; [`Cluster::stop`] removes them all.
+//! Each node is a child process that is configured with the ordinary flags of `kagero run`. The cluster owns the
+//! processes, their pods, and one directory on a tmpfs; [`LocalCluster::stop`] removes them all.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,10 +21,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Credentials;
 use super::client::{Client, ClientError};
-use super::directory::Directory;
+use super::directory::ClusterDirectory;
 use super::edges::CLOSE_TIMEOUT;
 use super::leftovers;
-use super::machine::{Capacity, Usage};
+use super::machine::{Capacity, ProcessUsage};
 use super::status::{is_condition_true, items};
 use super::{RuntimeChoice, edges};
 use crate::actors::protocol::messages::ClusterStatus;
@@ -42,8 +42,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The range of ports for nodes. It lies above the well-known ports and below the ephemeral ports (Linux: from 32,768).
 /// An outgoing connection therefore cannot take the port of a node while that node is down.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
-/// How many extra ports are tried before the search for free ports fails.
-const PORT_TRIES_MAX: usize = 1_000;
+/// Each node gets a port for its peers, one for the API, and two for Ingresses (HTTP and HTTPS).
+const PORTS_PER_NODE: usize = 4;
+/// How many ports may turn out to be in use before the search for free ports fails.
+const BUSY_PORTS_MAX: usize = 1_000;
 /// How many bytes from the end of a dead node's log are shown: enough for a panic's message and its stack.
 const LOG_SHOWN_BYTES: usize = 8_000;
 /// The file with the cluster's secret.
@@ -51,49 +53,49 @@ const SECRET_FILE: &str = "secret";
 
 /// Settings of a cluster.
 #[derive(Clone, Debug)]
-pub struct Layout {
-    /// How many nodes it has.
+pub struct ClusterSettings {
+    /// The number of nodes.
     pub nodes: usize,
     /// The runtime for the nodes' containers; never `Auto`.
     pub runtime: RuntimeChoice,
     /// The value of `--log` for each node.
     pub log: String,
-    /// Whether each node serves Ingresses on its own free ports. If false, all nodes share [`ingress_ports`].
-    pub own_ingress_ports: bool,
+    /// Whether each node serves Ingresses on its own free ports. If false, all nodes share [`shared_ingress_addresses`].
+    pub has_ingress_ports_per_node: bool,
 }
 
-impl Layout {
-    /// How many voters the cluster should have: 1 or 3.
+impl ClusterSettings {
+    /// The number of voters that the cluster should have: 1 or 3.
     pub fn voters(&self) -> usize {
         if self.nodes < 3 { 1 } else { 3 }
     }
 }
 
 /// A running cluster.
-pub struct Cluster {
+pub struct LocalCluster {
     /// The nodes, sorted by name.
     pub nodes: Vec<LocalNode>,
-    layout: Layout,
+    settings: ClusterSettings,
     program: PathBuf,
     capacity: Capacity,
-    /// The address ranges of its pods and of its Services.
-    ranges: [String; 2],
+    pod_cidr: String,
+    service_cidr: String,
     /// An administrator's credentials.
     credentials: Credentials,
-    /// The network for clients of its APIs.
+    /// Connects to the nodes' APIs over TLS, with `credentials`.
     network: Rc<dyn Network>,
-    directory: Directory,
+    directory: ClusterDirectory,
 }
 
 /// A node of the cluster.
 pub struct LocalNode {
-    /// Its name, `n1`, …
+    /// The node's name: `n1`, `n2` and so on.
     pub name: String,
     /// `host:port` of the peer protocol.
     pub listen: String,
     /// `host:port` of the API.
     pub api: String,
-    /// `host:port` of Ingresses, for HTTP and for HTTPS.
+    /// The two `host:port` addresses at which the node serves Ingresses: first HTTP, then HTTPS.
     pub ingress: [String; 2],
     directories: RuntimeOptions,
     boot_id: String,
@@ -103,14 +105,14 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// The pid of its process; `None` if it does not run.
+    /// The pid of the node's process; `None` if the process does not run.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id)
     }
 
     /// The resource usage of the node's process; `None` if the process does not run.
-    pub fn usage(&self) -> Option<Usage> {
-        self.pid().and_then(Usage::of)
+    pub fn usage(&self) -> Option<ProcessUsage> {
+        self.pid().and_then(ProcessUsage::of)
     }
 
     /// The exit status of the node's process, if the process has ended. Each status is returned only once.
@@ -148,46 +150,50 @@ impl LocalNode {
     }
 }
 
-impl Cluster {
-    /// Starts the processes, which find each other by themselves. [`Cluster::wait_until_ready`] waits until they have formed a
-    /// cluster.
-    pub async fn start(layout: Layout, entropy: &mut Entropy) -> anyhow::Result<Self> {
-        let directory = Directory::create(entropy, layout.runtime)?;
-        let addresses = free_addresses(&*edges::network(), entropy, layout.nodes * 4).await?;
-        let credentials = new_secret(&directory.path().join(SECRET_FILE), entropy)?;
+impl LocalCluster {
+    /// Starts the processes, which then discover each other. [`LocalCluster::wait_until_ready`] waits until they have
+    /// formed a cluster.
+    pub async fn start(settings: ClusterSettings, entropy: &mut Entropy) -> anyhow::Result<Self> {
+        let directory = ClusterDirectory::create(entropy, settings.runtime)?;
+        let port_count = settings.nodes * PORTS_PER_NODE;
+        let addresses = free_addresses(&*edges::network(), entropy, port_count).await?;
+        let credentials = write_new_secret(&directory.path().join(SECRET_FILE), entropy)?;
         let mut nodes = Vec::new();
-        for (index, ports) in addresses.chunks_exact(4).enumerate() {
+        for (index, ports) in addresses.chunks_exact(PORTS_PER_NODE).enumerate() {
             let name = format!("n{}", index + 1);
             let directories = RuntimeOptions::below(&directory.path().join(&name));
             nodes.push(LocalNode {
                 directories,
                 listen: ports[0].clone(),
                 api: ports[1].clone(),
-                ingress: if layout.own_ingress_ports {
+                ingress: if settings.has_ingress_ports_per_node {
                     [ports[2].clone(), ports[3].clone()]
                 } else {
-                    ingress_ports().map(str::to_owned)
+                    shared_ingress_addresses().map(str::to_owned)
                 },
-                boot_id: new_id(entropy),
+                boot_id: random_uuid(entropy),
                 child: None,
                 died_at: None,
                 name,
             });
         }
+        let [pod_cidr, service_cidr] = edges::free_ranges();
         let mut cluster = Self {
             nodes,
-            layout,
+            settings,
             program: std::env::current_exe().context("finding this program's own file")?,
             capacity: Capacity::read()?,
-            ranges: edges::free_ranges(),
+            pod_cidr,
+            service_cidr,
+            // The credentials contain the server's name, so no address is needed.
             network: credentials.network("")?,
             credentials,
             directory,
         };
         for index in 0..cluster.nodes.len() {
-            // The cluster is new, so the first node need not check whether it already runs elsewhere.
-            let options = if index == 0 { &["--init"][..] } else { &[] };
-            cluster.start_process_with(index, options)?;
+            // With `--init`, the first node forms the new cluster at once, without waiting for all seeds.
+            let extra_flags = if index == 0 { &["--init"][..] } else { &[] };
+            cluster.start_process_with(index, extra_flags)?;
         }
         Ok(cluster)
     }
@@ -197,7 +203,7 @@ impl Cluster {
         self.start_process_with(index, &[])
     }
 
-    fn start_process_with(&mut self, index: usize, options: &[&str]) -> anyhow::Result<()> {
+    fn start_process_with(&mut self, index: usize, extra_flags: &[&str]) -> anyhow::Result<()> {
         let node = &self.nodes[index];
         let log = File::options()
             .create(true)
@@ -214,7 +220,7 @@ impl Cluster {
         }
         command
             .args(self.arguments(node))
-            .args(options)
+            .args(extra_flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -228,7 +234,7 @@ impl Cluster {
 
     /// Starts a node's process again, as if its machine had been restarted: it has a new boot id.
     pub fn start_machine(&mut self, index: usize, entropy: &mut Entropy) -> anyhow::Result<()> {
-        self.nodes[index].boot_id = new_id(entropy);
+        self.nodes[index].boot_id = random_uuid(entropy);
         self.start_process(index)
     }
 
@@ -240,22 +246,22 @@ impl Cluster {
     /// Removes the pods of a node that was killed.
     pub async fn remove_pods(&self, index: usize) -> anyhow::Result<()> {
         let node = &self.nodes[index];
-        let wiped = async { leftovers::remove_pods(&*self.runtime(node).await?).await };
-        wiped.await.with_context(|| removal_context(node))?;
+        let removal = async { leftovers::remove_pods(&*self.open_runtime(node).await?).await };
+        removal.await.with_context(|| removal_error_context(node))?;
         Ok(())
     }
 
     /// Opens the runtime of a node whose process does not run. The runtime is not cached, because the node's process
     /// changes the runtime's state while it runs.
-    async fn runtime(&self, node: &LocalNode) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
-        edges::runtime(self.layout.runtime, &node.directories).await
+    async fn open_runtime(&self, node: &LocalNode) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
+        edges::runtime(self.settings.runtime, &node.directories).await
     }
 
     fn arguments(&self, node: &LocalNode) -> Vec<String> {
         let seeds: Vec<_> = self.nodes.iter().map(|node| node.listen.as_str()).collect();
-        // The nodes share one machine, so each one offers an equal part of it.
-        let others = (self.nodes.len() - 1) as u64;
-        let reserved = |total: u64| (total / self.nodes.len() as u64) * others;
+        // The nodes share one machine, so each node reserves the other nodes' shares of CPU and memory.
+        let other_node_count = (self.nodes.len() - 1) as u64;
+        let reserved = |total: u64| (total / self.nodes.len() as u64) * other_node_count;
         let (run_dir, data_dir) = (&node.directories.run_dir, &node.directories.data_dir);
         let machine_id = format!("{}-{}", self.directory.id(), node.name);
         let options = [
@@ -264,14 +270,14 @@ impl Cluster {
             ("listen", node.listen.clone()),
             ("api", node.api.clone()),
             ("seeds", seeds.join(",")),
-            ("voters", self.layout.voters().to_string()),
-            ("runtime", super::runtime_flag(self.layout.runtime)),
+            ("voters", self.settings.voters().to_string()),
+            ("runtime", super::runtime_name(self.settings.runtime)),
             ("run-dir", run_dir.display().to_string()),
             ("data-dir", data_dir.display().to_string()),
             ("machine-id", machine_id),
             ("boot-id", node.boot_id.clone()),
-            ("pod-cidr", self.ranges[0].clone()),
-            ("service-cidr", self.ranges[1].clone()),
+            ("pod-cidr", self.pod_cidr.clone()),
+            ("service-cidr", self.service_cidr.clone()),
             (
                 "reserved-cpu",
                 format!("{}m", reserved(self.capacity.cpu_millis)),
@@ -280,14 +286,14 @@ impl Cluster {
                 "reserved-memory",
                 reserved(self.capacity.memory_bytes).to_string(),
             ),
-            ("log", self.layout.log.clone()),
+            ("log", self.settings.log.clone()),
             ("ingress", node.ingress.join(",")),
             // Allow privileged pods, so that users can try any Kubernetes manifest on their own machine.
             ("pod-security", "privileged".to_owned()),
         ];
         let options = options.map(|(flag, value)| format!("--{flag}={value}"));
-        let fixed = ["run".to_owned(), "--die-with-parent".to_owned()];
-        fixed.into_iter().chain(options).collect()
+        let first_arguments = ["run".to_owned(), "--die-with-parent".to_owned()];
+        first_arguments.into_iter().chain(options).collect()
     }
 
     /// An administrator's credentials.
@@ -300,7 +306,7 @@ impl Cluster {
         Client::new(self.network.clone(), &*self.nodes[index].api)
     }
 
-    /// Another node whose process runs.
+    /// The index of a running node other than the node `index`.
     pub fn other_running_node(&self, index: usize) -> anyhow::Result<usize> {
         let is_other_running =
             |other: &usize| *other != index && self.nodes[*other].pid().is_some();
@@ -315,7 +321,7 @@ impl Cluster {
 
     /// The cluster's status according to a node.
     pub async fn status(&self, index: usize) -> Result<ClusterStatus, ClientError> {
-        let client = self.client(index).with_deadline(REQUEST_TIMEOUT);
+        let client = self.client(index).with_timeout(REQUEST_TIMEOUT);
         let status = client.get(super::status::PATH).await?;
         Ok(serde_json::from_value(status)?)
     }
@@ -328,7 +334,7 @@ impl Cluster {
     }
 
     /// Waits until every node is ready and there are enough voters. Fails if a node's process ends.
-    pub async fn wait_until_ready(&mut self, until: Instant) -> anyhow::Result<ClusterStatus> {
+    pub async fn wait_until_ready(&mut self, deadline: Instant) -> anyhow::Result<ClusterStatus> {
         // Checks at least once, so that the error can name what is missing.
         let problem = loop {
             for index in 0..self.nodes.len() {
@@ -339,7 +345,7 @@ impl Cluster {
             }
             match self.check_ready().await {
                 Ok(status) => return Ok(status),
-                Err(reason) if Instant::now() >= until => break reason,
+                Err(reason) if Instant::now() >= deadline => break reason,
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
         };
@@ -349,12 +355,12 @@ impl Cluster {
         )
     }
 
-    /// Whether every node is ready and there are enough voters. The error says what is missing.
+    /// Checks that every node is ready and that there are enough voters. The error says what is missing.
     pub async fn check_ready(&self) -> Result<ClusterStatus, String> {
         for (index, node) in self.nodes.iter().enumerate() {
-            let client = self.client(index).with_deadline(REQUEST_TIMEOUT);
-            let ready = client.text("/readyz").await;
-            ready.map_err(|error| format!("{} is not ready: {error}", node.name))?;
+            let client = self.client(index).with_timeout(REQUEST_TIMEOUT);
+            let response = client.text("/readyz").await;
+            response.map_err(|error| format!("{} is not ready: {error}", node.name))?;
         }
         let status = self.status(0).await.map_err(|error| error.to_string())?;
         check_members(&status)?;
@@ -363,13 +369,13 @@ impl Cluster {
             .get("/api/v1/nodes")
             .await
             .map_err(|error| error.to_string())?;
-        let ready = items(&nodes)
+        let ready_count = items(&nodes)
             .iter()
             .filter(|node| is_condition_true(node, "Ready"))
             .count();
-        if ready < self.nodes.len() {
+        if ready_count < self.nodes.len() {
             return Err(format!(
-                "{ready} of {} nodes can run pods",
+                "{ready_count} of {} nodes can run pods",
                 self.nodes.len()
             ));
         }
@@ -379,8 +385,8 @@ impl Cluster {
     /// The end of a node's log.
     pub fn log_tail(&self, name: &str) -> String {
         let log = fs::read(self.log_path(name)).unwrap_or_default();
-        let from = log.len().saturating_sub(LOG_SHOWN_BYTES);
-        String::from_utf8_lossy(&log[from..]).into_owned()
+        let tail_start = log.len().saturating_sub(LOG_SHOWN_BYTES);
+        String::from_utf8_lossy(&log[tail_start..]).into_owned()
     }
 
     /// The directory with all files of the cluster.
@@ -402,21 +408,21 @@ impl Cluster {
     /// `demo` then removes what is left.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.directory.keep();
-        let stopping = self.nodes.iter_mut().map(LocalNode::stop);
-        let stopped = futures::future::join_all(stopping).await;
-        let clearing = self.nodes.iter().map(async |node: &LocalNode| {
-            let cleared = async {
-                let runtime = self.runtime(node).await?;
+        let stop_futures = self.nodes.iter_mut().map(LocalNode::stop);
+        let stop_results = futures::future::join_all(stop_futures).await;
+        let removals = self.nodes.iter().map(async |node: &LocalNode| {
+            let removal = async {
+                let runtime = self.open_runtime(node).await?;
                 leftovers::remove_pods_of_dead_node(&*runtime, node.died_at).await?;
                 runtime.retire().await?;
                 anyhow::Ok(())
             };
-            cleared.await.with_context(|| removal_context(node))
+            removal.await.with_context(|| removal_error_context(node))
         });
-        let wiped = futures::future::join_all(clearing).await;
-        stopped
+        let removal_results = futures::future::join_all(removals).await;
+        stop_results
             .into_iter()
-            .chain(wiped)
+            .chain(removal_results)
             .collect::<anyhow::Result<()>>()?;
         self.directory.remove()
     }
@@ -424,7 +430,7 @@ impl Cluster {
 
 /// The loopback addresses at which the nodes serve Ingresses. The ports are 80 and 443 if this user may bind them, and
 /// 8080 and 8443 otherwise.
-pub fn ingress_ports() -> [&'static str; 2] {
+pub fn shared_ingress_addresses() -> [&'static str; 2] {
     if has_network_capabilities() {
         ["127.0.0.1:80", "127.0.0.1:443"]
     } else {
@@ -432,7 +438,7 @@ pub fn ingress_ports() -> [&'static str; 2] {
     }
 }
 
-fn removal_context(node: &LocalNode) -> String {
+fn removal_error_context(node: &LocalNode) -> String {
     format!("removing the pods of {}", node.name)
 }
 
@@ -463,7 +469,7 @@ fn check_members(status: &ClusterStatus) -> Result<(), String> {
 }
 
 /// Writes a new secret to a file that only its owner can read, and returns an administrator's credentials.
-fn new_secret(file: &Path, entropy: &Entropy) -> anyhow::Result<Credentials> {
+fn write_new_secret(file: &Path, entropy: &Entropy) -> anyhow::Result<Credentials> {
     let text = ClusterSecret::generate(entropy.bytes());
     let options = File::options()
         .write(true)
@@ -476,7 +482,7 @@ fn new_secret(file: &Path, entropy: &Entropy) -> anyhow::Result<Credentials> {
 }
 
 /// A random id in the format of the kernel's boot id.
-fn new_id(entropy: &mut Entropy) -> String {
+fn random_uuid(entropy: &mut Entropy) -> String {
     let mut bytes = [0; 16];
     entropy.fill_bytes(&mut bytes);
     uuid::Builder::from_random_bytes(bytes)
@@ -492,7 +498,7 @@ async fn free_addresses(
 ) -> anyhow::Result<Vec<String>> {
     let mut listeners = Vec::new();
     let mut addresses = Vec::new();
-    for _ in 0..PORT_TRIES_MAX + count {
+    for _ in 0..BUSY_PORTS_MAX + count {
         if addresses.len() == count {
             return Ok(addresses);
         }
@@ -514,6 +520,7 @@ mod tests {
     use super::*;
     use crate::actors::protocol::messages::MemberStatus;
 
+    /// A status with these members. Each member is given as `(name, role, silent_ms)`.
     fn status(members: &[(&str, &str, u64)]) -> ClusterStatus {
         let member = |(name, role, silent_ms): &(&str, &str, u64)| MemberStatus {
             name: (*name).into(),
@@ -551,10 +558,10 @@ mod tests {
             (("n3", "voter", 9_000), "n3 is silent"),
             (("n2", "voter", 9), "n2 is a member twice"),
         ];
-        for (third, missing) in cases {
+        for (third, expected_error) in cases {
             assert_eq!(
                 check_members(&status(&[leader, second, third])),
-                Err(missing.to_owned())
+                Err(expected_error.to_owned())
             );
         }
     }
@@ -564,8 +571,8 @@ mod tests {
         let network = edges::network();
         let mut entropy = Entropy::from_system();
         let addresses = free_addresses(&*network, &mut entropy, 20).await.unwrap();
-        let different: BTreeSet<_> = addresses.iter().collect();
-        assert_eq!(different.len(), 20);
+        let unique_addresses: BTreeSet<_> = addresses.iter().collect();
+        assert_eq!(unique_addresses.len(), 20);
         for address in &addresses {
             let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
             assert!(PORTS.contains(&port), "{address}");

@@ -5,37 +5,38 @@
 use anyhow::{Context, bail};
 
 use super::client::Client;
-use super::output::{Output, table};
-use crate::control::machines::{Ledger, NAME, NAMESPACE};
+use super::output::{OutputFormat, table};
+use crate::control::machines::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger};
 
 /// Gets the ledger, and prints it.
-pub(super) async fn show(client: &Client, output: Output) -> anyhow::Result<()> {
-    let path = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{NAME}");
-    let stored = match client.get(&path).await {
+pub(super) async fn show(client: &Client, output: OutputFormat) -> anyhow::Result<()> {
+    let path = format!("/api/v1/namespaces/{LEDGER_NAMESPACE}/configmaps/{LEDGER_NAME}");
+    let config_map = match client.get(&path).await {
         Err(error) if error.code() == Some(404) => bail!(
             "no costs are known yet: they need a cloud that Kagero knows, the setting `machines` on all nodes, and a minute with a leader"
         ),
-        stored => stored.with_context(|| format!("asking {}", client.address()))?,
+        response => response.with_context(|| format!("asking {}", client.address()))?,
     };
-    let ledger = stored["data"]["month"].as_str().unwrap_or_default();
-    let ledger: Ledger = serde_json::from_str(ledger)
-        .with_context(|| format!("the ConfigMap {NAMESPACE}/{NAME} was changed by somebody"))?;
+    let ledger_json = config_map["data"]["month"].as_str().unwrap_or_default();
+    let ledger: Ledger = serde_json::from_str(ledger_json).with_context(|| {
+        format!("the ConfigMap {LEDGER_NAMESPACE}/{LEDGER_NAME} was changed by somebody")
+    })?;
     super::print(match output {
-        Output::Json => serde_json::to_string_pretty(&ledger)? + "\n",
-        Output::Table => render(&ledger),
+        OutputFormat::Json => serde_json::to_string_pretty(&ledger)? + "\n",
+        OutputFormat::Table => render(&ledger),
     });
     Ok(())
 }
 
 fn render(ledger: &Ledger) -> String {
-    let mut sizes = table(&["SIZE", "RUNNING", "HOURS", "PRICE/H", "COST"]);
+    let mut size_table = table(&["SIZE", "RUNNING", "HOURS", "PRICE/H", "COST"]);
     for (size, line) in &ledger.sizes {
         let price = if line.price > 0.0 {
             format!("{}", line.price)
         } else {
             "not known".to_owned()
         };
-        sizes.add_row([
+        size_table.add_row([
             size.as_str(),
             &line.running.to_string(),
             &format!("{:.1}", line.hours),
@@ -43,14 +44,14 @@ fn render(ledger: &Ledger) -> String {
             &format!("{:.2}", line.cost),
         ]);
     }
-    let hourly = ledger.sizes.values();
-    let hourly: f64 = hourly.map(|line| line.running as f64 * line.price).sum();
+    let lines = ledger.sizes.values();
+    let hourly_cost: f64 = lines.map(|line| line.running as f64 * line.price).sum();
     let budget = ledger.budget.map(|budget| format!(" of {budget}"));
     let last_month = ledger.last_month;
     let last_month = last_month.map(|cost| format!("; the month before: {cost:.2}"));
     format!(
-        "{}\n\n{} (UTC) until {:.0}: {:.2}{}, and {hourly:.2} an hour now{}\nevictions: {}, which left pods without a machine for {:.0} pod-minutes\n",
-        sizes.trim_fmt(),
+        "{}\n\n{} (UTC) until {:.0}: {:.2}{}, and {hourly_cost:.2} an hour now{}\nevictions: {}, which left pods without a machine for {:.0} pod-minutes\n",
+        size_table.trim_fmt(),
         ledger.month,
         ledger.until,
         ledger.cost(),

@@ -5,19 +5,20 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use kagero_trust::{
-    ADMINS, Authorities, ClusterSecret, Leaf, Realm, SERVER_NAME, Uses, certificate_pem, key_pem,
+    ADMINS, Authorities, CertificateUsage, ClusterSecret, LeafSpec, Realm, SERVER_NAME,
+    certificate_pem, key_pem,
 };
 
 use super::edges;
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
-use crate::env::tls::User;
+use crate::env::tls::TlsClient;
 
-/// How long before its creation a new certificate becomes valid. A node's clock may be a day behind.
+/// A new certificate is valid from this long before its creation, because a node's clock may be a day behind.
 const BACKDATE_PERIOD: Duration = Duration::from_secs(2 * 24 * 3_600);
-/// How long the certificate that a command creates for itself is valid. A node's clock may be a day ahead. The user
-/// never sees this certificate.
+/// How long the certificate that a command creates for itself is valid. The time is this long because a node's clock
+/// may be a day ahead. The certificate is never shown to the user.
 const COMMAND_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 
 /// A user's client certificate, and the data to verify the API's certificate, all in PEM.
@@ -32,7 +33,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Makes credentials. This needs nothing but the secret.
+    /// Issues a client certificate for `user`. No node is contacted, because the certificate authorities are derived
+    /// from the secret.
     pub fn issue(
         secret: &ClusterSecret,
         user: &str,
@@ -41,12 +43,12 @@ impl Credentials {
     ) -> anyhow::Result<Self> {
         let authorities = Authorities::new(secret, Realm::Api);
         let now = SystemTime::from(SystemClock::new().wall());
-        let leaf = Leaf {
+        let leaf = LeafSpec {
             user,
             groups,
             names: &[],
             addresses: &[],
-            uses: Uses::Client,
+            uses: CertificateUsage::Client,
             valid: Some((now - BACKDATE_PERIOD, now + validity)),
         };
         let issued = authorities.issue(&leaf, Entropy::from_system().bytes());
@@ -74,10 +76,11 @@ impl Credentials {
     pub fn network(&self, address: &str) -> anyhow::Result<Rc<dyn Network>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let name = self.server_name.as_deref().unwrap_or(host);
-        let user = self.user.as_ref();
-        let user = user.map(|(certificate, key)| (certificate.as_bytes(), key.as_bytes()));
-        let network = User::new(edges::network(), self.authorities.as_bytes(), user, name);
-        Ok(Rc::new(network?))
+        let server_name = self.server_name.as_deref().unwrap_or(host);
+        let identity = self.user.as_ref();
+        let identity = identity.map(|(certificate, key)| (certificate.as_bytes(), key.as_bytes()));
+        let authorities = self.authorities.as_bytes();
+        let tls_network = TlsClient::new(edges::network(), authorities, identity, server_name);
+        Ok(Rc::new(tls_network?))
     }
 }

@@ -10,10 +10,12 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, Layout, LocalNode, POLL_INTERVAL, ingress_ports};
+use super::cluster::{
+    ClusterSettings, LocalCluster, LocalNode, POLL_INTERVAL, shared_ingress_addresses,
+};
 use super::edges::NODES_MAX;
 use super::helper::{Runner, RuntimeArgs};
-use super::news::News;
+use super::news::ChangeReporter;
 use super::progress::Progress;
 use super::{edges, kubeconfig, leftovers, print, print_stderr, signals};
 use crate::env::entropy::Entropy;
@@ -28,7 +30,8 @@ Then, in another terminal:
   kubectl create deployment idle --image=busybox --replicas=3 -- sleep 1000
   kubectl --context kagero-dev-n2 get pods   through the second node's API";
 
-/// How long the cluster may take to form: process starts and one election, with a debug build on a busy machine.
+/// How long the cluster may take to form. The time is enough to start the processes and to elect a leader, even with a
+/// debug build on a busy machine.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a node's process is started again, as in the systemd unit in deploy/.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -47,7 +50,7 @@ const DEV_CLUSTERS_MAX: usize = 10;
 #[derive(Args, Debug)]
 pub struct DevArgs {
     /// Number of nodes to run
-    #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = nodes)]
+    #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = parse_node_count)]
     pub nodes: usize,
     /// How pods run
     #[command(flatten)]
@@ -66,75 +69,77 @@ pub struct DevArgs {
 }
 
 impl DevArgs {
-    /// Runs the cluster until a signal.
+    /// Runs the cluster until a signal arrives.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let mut stop = signals::Stop::listen()?;
+        let mut stop_signals = signals::StopSignals::listen()?;
         let on_signal = |signal| {
             print_stderr(format_args!("{signal}: stopping"));
             Ok(())
         };
-        let runtime = match stop.or(self.containers.choose()).await {
+        let runtime = match stop_signals.race(self.containers.choose_runner()).await {
             Ok(Runner::ThisProcess(runtime)) => runtime,
-            Ok(Runner::Helper(helper)) => return helper.forward_signals(stop).await,
+            Ok(Runner::Helper(helper)) => return helper.forward_signals(stop_signals).await,
             Err(signal) => return on_signal(signal),
         };
-        let prepared = async {
+        let setup = async {
             leftovers::remove_orphans().await;
             edges::provide_web_image(runtime).await?;
-            let layout = Layout {
+            let settings = ClusterSettings {
                 nodes: self.nodes,
                 runtime,
                 log: self.log,
-                own_ingress_ports: false,
+                has_ingress_ports_per_node: false,
             };
-            Cluster::start(layout, &mut Entropy::from_system()).await
+            LocalCluster::start(settings, &mut Entropy::from_system()).await
         };
-        let mut cluster = match stop.or(prepared).await {
-            Ok(started) => started?,
+        let mut cluster = match stop_signals.race(setup).await {
+            Ok(result) => result?,
             Err(signal) => return on_signal(signal),
         };
         let default_path = cluster.directory().join("kubeconfig");
         let kubeconfig = self.kubeconfig.unwrap_or(default_path);
-        let mut added = None;
-        let served = serve(&mut cluster, &kubeconfig, &mut added);
-        let served = stop.or(served).await;
-        let served = served.unwrap_or_else(on_signal);
-        let entries_removed = added.as_ref().map_or(Ok(()), kubeconfig::remove);
-        let stopped = stop.clean_up(cluster.stop()).await;
-        served.and(entries_removed).and(stopped)
+        let mut added_entries = None;
+        let serving = serve(&mut cluster, &kubeconfig, &mut added_entries);
+        let serve_result = stop_signals.race(serving).await.unwrap_or_else(on_signal);
+        let removal_result = added_entries.as_ref().map_or(Ok(()), kubeconfig::remove);
+        let clean_up_result = stop_signals.run_clean_up(cluster.stop()).await;
+        serve_result.and(removal_result).and(clean_up_result)
     }
 }
 
-/// Announces the cluster and supervises its nodes. Returns only after an error. Stores the new kubeconfig entries in
-/// `added`, so that the caller can remove them at the end.
+/// Waits until the cluster is ready, prints how to use it, and supervises its nodes. Returns only after an error.
+/// Stores the new kubeconfig entries in `added_entries`, so that the caller can remove them at the end.
 async fn serve(
-    cluster: &mut Cluster,
+    cluster: &mut LocalCluster,
     kubeconfig: &Path,
-    added: &mut Option<kubeconfig::Added>,
+    added_entries: &mut Option<kubeconfig::AddedEntries>,
 ) -> anyhow::Result<()> {
     let progress = Progress::new();
-    progress.step("starting");
+    progress.start_step("starting");
     let ready = cluster
         .wait_until_ready(Instant::now() + READY_TIMEOUT)
         .await;
     progress.finish();
     let status = ready?;
-    let news = News::new(&status, Instant::now());
+    let reporter = ChangeReporter::new(&status, Instant::now());
     let contexts = contexts(cluster, kubeconfig).await?;
-    *added = Some(kubeconfig::add(
+    *added_entries = Some(kubeconfig::add(
         kubeconfig,
         &contexts,
         cluster.credentials(),
     )?);
-    print_usage(cluster, kubeconfig);
+    print_connection_details(cluster, kubeconfig);
     print_stderr(format_args!("{} leads", status.leader));
-    supervise(cluster, news).await
+    supervise(cluster, reporter).await
 }
 
-/// The kubeconfig contexts to add, each with its server. The first node gets `kagero-dev` and `kagero-dev-n1`. The
-/// other nodes get `kagero-dev-n2`, `kagero-dev-n3` and so on. If another running cluster already uses these names, the
-/// prefix is `kagero-dev2`, or `kagero-dev3` and so on.
-async fn contexts(cluster: &Cluster, kubeconfig: &Path) -> anyhow::Result<Vec<(String, String)>> {
+/// The kubeconfig contexts to add, each as a name and an API address. The first node gets `kagero-dev` and
+/// `kagero-dev-n1`. The other nodes get `kagero-dev-n2`, `kagero-dev-n3` and so on. If another running cluster already
+/// uses these names, the prefix is `kagero-dev2`, or `kagero-dev3` and so on.
+async fn contexts(
+    cluster: &LocalCluster,
+    kubeconfig: &Path,
+) -> anyhow::Result<Vec<(String, String)>> {
     let mut prefix = "kagero-dev".to_owned();
     for number in 2..=DEV_CLUSTERS_MAX {
         match kubeconfig::server_of(kubeconfig, &prefix)? {
@@ -144,19 +149,19 @@ async fn contexts(cluster: &Cluster, kubeconfig: &Path) -> anyhow::Result<Vec<(S
             _ => break,
         }
     }
-    let first = cluster
+    let default_context = cluster
         .nodes
         .first()
         .map(|node| (prefix.clone(), node.api.clone()));
     let node_context = |node: &LocalNode| (format!("{prefix}-{}", node.name), node.api.clone());
-    Ok(first
+    Ok(default_context
         .into_iter()
         .chain(cluster.nodes.iter().map(node_context))
         .collect())
 }
 
 /// Prints a line `name key=value …` for each node, then the kubeconfig. Programs can parse this output.
-fn print_usage(cluster: &Cluster, kubeconfig: &Path) {
+fn print_connection_details(cluster: &LocalCluster, kubeconfig: &Path) {
     for index in 0..cluster.nodes.len() {
         print_node(cluster, index);
     }
@@ -168,11 +173,11 @@ fn print_usage(cluster: &Cluster, kubeconfig: &Path) {
     let directory = cluster.directory().display();
     print_stderr(format_args!(
         "Ingresses are served at {}; logs are in {directory}; Ctrl-C ends the cluster",
-        ingress_ports().join(" and ")
+        shared_ingress_addresses().join(" and ")
     ));
 }
 
-fn print_node(cluster: &Cluster, index: usize) {
+fn print_node(cluster: &LocalCluster, index: usize) {
     let node = &cluster.nodes[index];
     let (name, api, peer) = (&node.name, &node.api, &node.listen);
     let pid = node.pid().unwrap_or_default();
@@ -181,27 +186,29 @@ fn print_node(cluster: &Cluster, index: usize) {
     ));
 }
 
-async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> {
+/// Restarts the nodes whose process has ended, and prints changes of the leader and of the quorum.
+async fn supervise(cluster: &mut LocalCluster, mut reporter: ChangeReporter) -> anyhow::Result<()> {
+    // For each node: when its process was started, and how many times in a row a process has exited quickly.
     let mut starts = vec![(Instant::now(), 0); cluster.nodes.len()];
-    let addresses = cluster.nodes.iter();
-    let addresses: Vec<_> = addresses
+    let names_and_apis = cluster.nodes.iter();
+    let names_and_apis: Vec<_> = names_and_apis
         .map(|node| (node.name.clone(), node.api.clone()))
         .collect();
     let mut polled_at = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        let mut ended = Vec::new();
-        for (index, (name, _)) in addresses.iter().enumerate() {
+        let mut exited_indexes = Vec::new();
+        for (index, (name, _)) in names_and_apis.iter().enumerate() {
             if let Some(status) = cluster.nodes[index].take_exit_status() {
                 print_stderr(format_args!("{name} ended ({status}); restarting it"));
-                news.on_exit(name);
-                ended.push(index);
+                reporter.on_exit(name);
+                exited_indexes.push(index);
             }
         }
-        if !ended.is_empty() {
+        if !exited_indexes.is_empty() {
             sleep(RESTART_DELAY).await;
         }
-        for index in ended {
+        for index in exited_indexes {
             let (started_at, quick_exits) = &mut starts[index];
             *quick_exits = if started_at.elapsed() < STABLE_AFTER {
                 *quick_exits + 1
@@ -209,7 +216,7 @@ async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> 
                 0
             };
             if *quick_exits >= QUICK_EXITS_MAX {
-                let name = &addresses[index].0;
+                let name = &names_and_apis[index].0;
                 bail!("{name} keeps ending:\n{}", cluster.log_tail(name));
             }
             cluster.start_process(index).context("restarting it")?;
@@ -219,7 +226,7 @@ async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> 
         if polled_at.elapsed() >= LEADER_POLL_INTERVAL {
             let statuses = cluster.statuses().await;
             polled_at = Instant::now();
-            if let Some(line) = news.on_poll(&addresses, &statuses, polled_at) {
+            if let Some(line) = reporter.on_poll(&names_and_apis, &statuses, polled_at) {
                 print_stderr(line);
             }
         }
@@ -227,7 +234,7 @@ async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> 
 }
 
 /// Parses a number of nodes that this command can start.
-pub(super) fn nodes(text: &str) -> Result<usize, String> {
+pub(super) fn parse_node_count(text: &str) -> Result<usize, String> {
     let number: Option<usize> = text.parse().ok();
     number
         .filter(|number| (1..=NODES_MAX).contains(number))

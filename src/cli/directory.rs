@@ -1,4 +1,4 @@
-//! [`Directory`]: the temporary directory of a local cluster.
+//! [`ClusterDirectory`]: the temporary directory of a local cluster.
 //!
 //! The process that owns the directory locks a file in it. The kernel releases the lock when that process ends, even
 //! after a crash. `leftovers.rs` removes directories that are no longer locked.
@@ -11,29 +11,29 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use rand::RngCore;
 
-use super::{RuntimeChoice, runtime_flag};
+use super::{RuntimeChoice, runtime_name};
 use crate::env::entropy::Entropy;
 
 /// The directory's name is this prefix and eight hexadecimal digits.
-pub(super) const PREFIX: &str = "kagero-";
-/// The file that the owner locks.
-pub(super) const LOCK: &str = "lock";
+pub(super) const NAME_PREFIX: &str = "kagero-";
+/// The file that is locked by the process that owns the directory.
+pub(super) const LOCK_FILE: &str = "lock";
 /// The file with the name of the runtime that runs the pods.
-pub(super) const RUNTIME: &str = "runtime";
+pub(super) const RUNTIME_FILE: &str = "runtime";
 /// How many names are tried for a directory. Each has 32 random bits, so the first one is nearly always free.
 const NAME_TRIES_MAX: usize = 8;
 
 /// A directory that is removed when this value is dropped.
 #[derive(Debug)]
-pub struct Directory {
+pub struct ClusterDirectory {
     path: PathBuf,
-    /// Locked while the owner lives.
+    /// Stays locked as long as this value exists.
     _lock: File,
     /// Whether to keep the directory on drop, so that the next start of `dev` or `demo` can remove leftover pods.
     should_keep: bool,
 }
 
-impl Directory {
+impl ClusterDirectory {
     /// Creates a directory for nodes whose pods run on `runtime`. A location in memory (tmpfs) is preferred.
     pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
         // Under root, pod processes may run as other users. These users must be able to reach their files.
@@ -41,9 +41,9 @@ impl Directory {
         let is_traversable = runtime == RuntimeChoice::Process && is_root;
         let mode = if is_traversable { 0o711 } else { 0o700 };
         let mut last_error = None;
-        for parent in parents() {
+        for parent in parent_candidates() {
             for _ in 0..NAME_TRIES_MAX {
-                let path = parent.join(format!("{PREFIX}{:08x}", entropy.next_u32()));
+                let path = parent.join(format!("{NAME_PREFIX}{:08x}", entropy.next_u32()));
                 match Self::create_and_lock(&path, mode) {
                     Ok(Some(lock)) => {
                         let directory = Self {
@@ -51,10 +51,10 @@ impl Directory {
                             _lock: lock,
                             should_keep: false,
                         };
-                        fs::write(directory.path.join(RUNTIME), runtime_flag(runtime))?;
+                        fs::write(directory.path.join(RUNTIME_FILE), runtime_name(runtime))?;
                         return Ok(directory);
                     }
-                    Ok(None) => {} // another process removed it as an orphan just before it was locked
+                    Ok(None) => {} // another process has removed the directory; try another name
                     Err(error) => {
                         last_error = Some((path, error));
                         break;
@@ -67,12 +67,12 @@ impl Directory {
     }
 
     /// Creates the directory and locks it. Returns `None` if another process removed the directory before it was
-    /// locked, because an unlocked directory looks abandoned.
+    /// locked. That can happen because an unlocked directory looks abandoned.
     pub(super) fn create_and_lock(path: &Path, mode: u32) -> io::Result<Option<File>> {
         fs::DirBuilder::new().mode(0o700).create(path)?;
         // Set the mode explicitly, so that the umask has no effect.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
-        let lock = match create_private(&path.join(LOCK)) {
+        let lock = match create_private_file(&path.join(LOCK_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             lock => lock?,
         };
@@ -90,7 +90,7 @@ impl Directory {
         name.to_string_lossy().into_owned()
     }
 
-    /// Keeps the directory when its owner ends, because some of its pods may remain.
+    /// Keeps the directory when this value is dropped, because some of the cluster's pods may remain.
     pub fn keep(&mut self) {
         self.should_keep = true;
     }
@@ -102,22 +102,22 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for ClusterDirectory {
     fn drop(&mut self) {
         if !self.should_keep {
-            // If this fails, the next start removes the rest.
+            // If this fails, the next start of `dev` or `demo` removes the rest.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
 /// The directories in which a cluster's directory may be created, the preferred one first.
-pub(super) fn parents() -> Vec<PathBuf> {
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let shared = PathBuf::from("/dev/shm");
-    runtime
+pub(super) fn parent_candidates() -> Vec<PathBuf> {
+    let xdg_runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let shared_memory_dir = PathBuf::from("/dev/shm");
+    xdg_runtime_dir
         .into_iter()
-        .chain([shared, std::env::temp_dir()])
+        .chain([shared_memory_dir, std::env::temp_dir()])
         .collect()
 }
 
@@ -131,7 +131,7 @@ pub(super) fn try_lock_file(lock: &File) -> io::Result<bool> {
 }
 
 /// Creates a file that only this user can read and write, whatever the umask is.
-pub(super) fn create_private(path: &Path) -> io::Result<File> {
+pub(super) fn create_private_file(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).write(true).create_new(true).mode(0o600);
     options.open(path)

@@ -1,4 +1,5 @@
-//! Creates the production implementations of the interfaces in `env` (network, runtime, data plane) for all commands.
+//! Creates the *edges* for all commands. An edge is an external dependency behind a trait in `env`, such as the
+//! network, the container runtime or the data plane.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -13,7 +14,7 @@ use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKe
 use serde_json::{Value, json};
 use tracing::info;
 
-use super::directory::Directory;
+use super::directory::ClusterDirectory;
 use super::{RuntimeChoice, print_stderr};
 use crate::agent::CLUSTER_DOMAIN;
 use crate::env::Env;
@@ -34,10 +35,10 @@ use crate::env::probe::NetworkProber;
 use crate::env::process::{ProcessRuntime, WEB_IMAGE};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 use crate::env::tcp::Tcp;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::node::StartError;
 
-/// The tag under which manifests use the web server's image. The process runtime accepts any tag.
+/// The tag of the image that contains this program's built-in web server. The process runtime accepts any tag.
 const WEB_TAG: &str = "built-in";
 
 /// Timeout for the Docker engine's first answer. An engine that is starting on a slow machine takes seconds.
@@ -48,8 +49,8 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(15);
 /// ten times as slow.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of nodes on one machine. It protects against typing errors: each node takes a process and up to
-/// four ports.
+/// The maximum number of nodes on one machine. The limit protects against a mistyped `--nodes`, because each node takes
+/// a process and up to four ports.
 pub const NODES_MAX: usize = 100;
 
 /// The default parent of `--run-dir`. Each node has a folder in it for its files in memory.
@@ -73,7 +74,7 @@ pub struct NetworkOptions {
     pub services: Ranges,
     /// The IPv6 address by which other nodes know this one.
     pub ipv6: Option<Ipv6Addr>,
-    /// `--pod-network`; `None` if other machines cannot reach this node.
+    /// The value of `--pod-network`; `None` if other machines cannot reach this node.
     pub mode: Option<PodNetworkMode>,
     /// The address ranges of all pods if traffic to all other machines must be encrypted; otherwise `None`.
     pub always_encrypted: Option<Ranges>,
@@ -126,7 +127,7 @@ impl RuntimeOptions {
     }
 }
 
-/// TCP.
+/// The machine's real network, with plain TCP.
 pub fn network() -> Rc<dyn Network> {
     Rc::new(Tcp)
 }
@@ -141,20 +142,24 @@ pub async fn is_reachable(address: &str) -> bool {
 /// The ranges for the pods and for the Services of a local cluster. These are the default ranges, unless another local
 /// cluster uses them, or the machine has routes into them (from a VPN, for example).
 pub fn free_ranges() -> [String; 2] {
+    // Each range is a /16, and is given by the first two bytes of its addresses.
     let has_no_node = |[first, second]: &[u8; 2]| {
-        // The gateway address of a killed node stays until the next start cleans up.
+        // Node number N has the gateway address `first.second.N.1`. After a node was killed, that address stays on
+        // this machine until the next start removes it.
         let gateway = |node| Ipv4Addr::new(*first, *second, node, 1);
         !(0..NODES_MAX as u8).map(gateway).any(is_local_address)
     };
-    let text = |[first, second]: [u8; 2]| format!("{first}.{second}.0.0/16");
-    let is_unused = |text: &String| text.parse().is_ok_and(|range| check_range(range).is_ok());
+    let to_cidr = |[first, second]: [u8; 2]| format!("{first}.{second}.0.0/16");
+    let has_no_route = |cidr: &String| cidr.parse().is_ok_and(|range| check_range(range).is_ok());
     let pods = iter::once(42).chain(44..64).map(|second| [10, second]);
-    let mut pods = pods.chain([[172, 28]]).filter(has_no_node).map(text);
-    let mut services = [[10, 43], [172, 29]].into_iter().map(text);
-    // If no range is free, the nodes report the conflicting route.
+    let mut pods = pods.chain([[172, 28]]).filter(has_no_node).map(to_cidr);
+    let mut services = [[10, 43], [172, 29]].into_iter().map(to_cidr);
+    // If no range is free, return the default range. The nodes then report the conflicting route.
     [
-        pods.find(is_unused).unwrap_or_else(|| text([10, 42])),
-        services.find(is_unused).unwrap_or_else(|| text([10, 43])),
+        pods.find(has_no_route).unwrap_or_else(|| to_cidr([10, 42])),
+        services
+            .find(has_no_route)
+            .unwrap_or_else(|| to_cidr([10, 43])),
     ]
 }
 
@@ -162,7 +167,7 @@ pub fn free_ranges() -> [String; 2] {
 pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     match runtime {
         RuntimeChoice::Process => false,
-        RuntimeChoice::Docker => crate::env::docker::has_pod_network(),
+        RuntimeChoice::Docker => crate::env::docker::can_use_pod_network(),
         RuntimeChoice::Auto | RuntimeChoice::Kagero => has_network_capabilities(),
     }
 }
@@ -186,8 +191,9 @@ pub fn check_ranges(
     Ok(())
 }
 
-/// Fails if another program uses one of a node's ports. Call this before [`env()`]. That function creates resources on
-/// this machine, and the node would leave them behind if it then failed to start.
+/// Fails if another program uses one of a node's ports. `addresses` are pairs of a flag and its value. Call this
+/// function before [`env()`], which creates resources on this machine. The node would leave those resources behind if
+/// it then failed to start.
 pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), StartError> {
     for (flag, address) in addresses {
         let bound = Tcp.listen(address).await.map(drop);
@@ -200,7 +206,7 @@ pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), 
     Ok(())
 }
 
-/// Everything that a node needs from [`Env`].
+/// Creates the production [`Env`] of a node.
 pub async fn env(
     choice: RuntimeChoice,
     directories: &RuntimeOptions,
@@ -218,7 +224,7 @@ pub async fn env(
         objects: None,
         checkpoint: Rc::new(FileCheckpoint::new(directories.run_dir.join("leases"))),
         cloud: Rc::new(NoCloud),
-        workers: Workers::with_threads(),
+        workers: WorkerThreads::with_threads(),
     })
 }
 
@@ -235,7 +241,7 @@ fn data_plane(
         servers => Upstream::Servers(servers.to_vec()),
     };
     let mode = options.mode.unwrap_or_default();
-    let kernel = KernelOptions {
+    let kernel_options = KernelOptions {
         pods: options.pods,
         services: options.services,
         routes: RouteOptions {
@@ -243,18 +249,19 @@ fn data_plane(
             wireguard_port: WIREGUARD_PORT,
             key: wireguard_key(mode)?,
             always_encrypted: options.always_encrypted,
-            // Behind NAT, the address is not assigned to this machine, so it cannot be used here.
+            // Behind NAT, the advertised address is not assigned to this machine, so routes cannot use it.
             own_ipv6: options.ipv6.filter(|address| is_local_address(*address)),
         },
         mode,
         upstream,
     };
     let records = DnsRecords::new(CLUSTER_DOMAIN)?;
-    let started = KernelDataPlane::start(kernel, runtime.gateway(), records);
+    let started = KernelDataPlane::start(kernel_options, runtime.gateway(), records);
     Ok(Rc::new(started.context("starting the pods' network")?))
 }
 
-/// The machine's WireGuard key, if this mode may need one. `auto` works without a key while all addresses are private.
+/// The machine's WireGuard key, if this mode may need one. The mode `auto` works without a key as long as all machines
+/// have private addresses.
 fn wireguard_key(mode: PodNetworkMode) -> anyhow::Result<Option<WireGuardKey>> {
     let key = || {
         let key = WireGuardKey::of_machine().context("cannot make WireGuard's device and key")?;
@@ -272,9 +279,9 @@ fn wireguard_key(mode: PodNetworkMode) -> anyhow::Result<Option<WireGuardKey>> {
     }
 }
 
-/// Resolves `auto` for `dev` and `demo`. It tries Kagero's own containers, then Docker, then plain processes, and
-/// prints what it chose and why.
-pub async fn resolve(choice: RuntimeChoice) -> RuntimeChoice {
+/// Resolves `--runtime auto` for `dev` and `demo`. Tries Kagero's own containers, then Docker, then plain processes,
+/// and prints what it chose and why.
+pub async fn resolve_local_runtime(choice: RuntimeChoice) -> RuntimeChoice {
     if choice != RuntimeChoice::Auto {
         return choice;
     }
@@ -282,7 +289,10 @@ pub async fn resolve(choice: RuntimeChoice) -> RuntimeChoice {
         print_stderr("runtime: kagero, isolated containers without an engine");
         return RuntimeChoice::Kagero;
     };
-    if docker(&RuntimeOptions::without_pods()).await.is_ok() {
+    if connect_docker(&RuntimeOptions::without_pods())
+        .await
+        .is_ok()
+    {
         print_stderr(format_args!("runtime: docker, because: {reason:#}"));
         return RuntimeChoice::Docker;
     }
@@ -292,19 +302,20 @@ pub async fn resolve(choice: RuntimeChoice) -> RuntimeChoice {
     RuntimeChoice::Process
 }
 
-/// Checks that `--runtime kagero` works on this machine.
+/// Checks that the native runtime (`--runtime kagero`) works on this machine.
 async fn probe_native() -> anyhow::Result<()> {
     let mut entropy = Entropy::from_system();
-    let directory = Directory::create(&mut entropy, RuntimeChoice::Kagero)?;
+    let directory = ClusterDirectory::create(&mut entropy, RuntimeChoice::Kagero)?;
     let directories = RuntimeOptions::below(directory.path());
     native::probe(directories).await?;
     directory.remove()
 }
 
-/// Resolves `auto` for a node. Prefers Kagero's own runtime. Chooses Docker if Kagero's runtime does not work, or if
-/// this node already has containers in Docker. Never chooses plain processes: only an operator can select them.
+/// Resolves `--runtime auto` for a node. Prefers Kagero's own runtime. Chooses Docker if Kagero's runtime does not
+/// work, or if this node already has containers in Docker. Never chooses plain processes: only an operator can select
+/// them.
 async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
-    let docker = match docker(directories).await {
+    let docker = match connect_docker(directories).await {
         Err(error) => Err(error),
         Ok(docker) => {
             let containers = docker.list().await?.containers.len();
@@ -320,9 +331,9 @@ async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn Con
     };
     match probe_native().await {
         Ok(()) => {
-            drop(docker); // it holds the host ports of the node's pods, if there are any
+            drop(docker); // the Docker runtime may hold host ports of the node's pods
             info!("using --runtime kagero, because it works on this machine");
-            Ok(Rc::new(native(directories).await?))
+            Ok(Rc::new(open_native(directories).await?))
         }
         Err(reason) => {
             let reason = format!("--runtime kagero does not work here: {reason:#}");
@@ -332,7 +343,7 @@ async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn Con
     }
 }
 
-/// The container runtime of one node.
+/// Opens the container runtime of one node.
 pub async fn runtime(
     choice: RuntimeChoice,
     directories: &RuntimeOptions,
@@ -346,20 +357,20 @@ pub async fn runtime(
                 runtime.with_context(|| format!("--run-dir {path_text}"))?,
             ))
         }
-        RuntimeChoice::Kagero => Ok(Rc::new(native(directories).await?)),
-        RuntimeChoice::Docker => Ok(Rc::new(docker(directories).await?)),
+        RuntimeChoice::Kagero => Ok(Rc::new(open_native(directories).await?)),
+        RuntimeChoice::Docker => Ok(Rc::new(connect_docker(directories).await?)),
         RuntimeChoice::Auto => auto_runtime(directories).await,
     }
 }
 
-async fn native(directories: &RuntimeOptions) -> anyhow::Result<NativeRuntime> {
+async fn open_native(directories: &RuntimeOptions) -> anyhow::Result<NativeRuntime> {
     let opened = NativeRuntime::open(directories.clone(), Rc::new(SystemClock::new())).await;
     opened.context("--runtime kagero")
 }
 
 /// Connects to the Docker engine. The run directory identifies the node's containers: each node of a machine has a
 /// different run directory, and keeps that directory across restarts.
-async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
+async fn connect_docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
     let scope = directories.run_dir.display().to_string();
     let mut options = DockerOptions::new(&scope, &directories.run_dir, &directories.data_dir)?;
     options.over_ipv6 = directories.over_ipv6;
@@ -378,7 +389,7 @@ async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
 /// Runs this program in a helper container until it ends.
 pub async fn run_helper(arguments: Vec<String>) -> anyhow::Result<()> {
     anyhow::ensure!(is_engine_local(), "DOCKER_HOST is another machine");
-    let docker = docker(&RuntimeOptions::without_pods()).await?;
+    let docker = connect_docker(&RuntimeOptions::without_pods()).await?;
     Ok(docker.run_helper(arguments).await?)
 }
 
@@ -392,9 +403,9 @@ pub async fn demo_container(runtime: RuntimeChoice) -> anyhow::Result<Value> {
     let image = if runtime == RuntimeChoice::Kagero {
         import_native_web_image().await?
     } else {
-        let docker = docker(&RuntimeOptions::without_pods()).await?;
+        let docker = connect_docker(&RuntimeOptions::without_pods()).await?;
         import_pause_image(&docker).await?;
-        import_web_image(&docker).await?
+        import_docker_web_image(&docker).await?
     };
     Ok(json!({
         "name": "web",
@@ -413,9 +424,9 @@ pub async fn provide_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
     if runtime == RuntimeChoice::Kagero {
         return import_native_web_image().await.map(drop);
     }
-    let docker = docker(&RuntimeOptions::without_pods()).await?;
+    let docker = connect_docker(&RuntimeOptions::without_pods()).await?;
     import_pause_image(&docker).await?;
-    let image = import_web_image(&docker).await?;
+    let image = import_docker_web_image(&docker).await?;
     let tagged = docker.tag_image(&image, WEB_IMAGE, WEB_TAG).await;
     tagged.context("tagging the web server's image")
 }
@@ -424,15 +435,15 @@ pub async fn provide_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
 async fn import_native_web_image() -> anyhow::Result<String> {
     let name = format!("{WEB_IMAGE}:{WEB_TAG}");
     let program = Program::current()?;
-    let entry = [program.path_inside(), "web".to_owned()];
-    let imported = native::import_program(Path::new(IMAGE_DIR), program, &entry, &name).await;
+    let entrypoint = [program.path_in_image(), "web".to_owned()];
+    let imported = native::import_program(Path::new(IMAGE_DIR), program, &entrypoint, &name).await;
     imported.context("importing the web server's image")?;
     Ok(name)
 }
 
-async fn import_web_image(docker: &DockerRuntime) -> anyhow::Result<String> {
-    let entry = [Program::current()?.path_inside(), "web".to_owned()];
-    let image = docker.ensure_self_image(WEB_IMAGE, &entry).await;
+async fn import_docker_web_image(docker: &DockerRuntime) -> anyhow::Result<String> {
+    let entrypoint = [Program::current()?.path_in_image(), "web".to_owned()];
+    let image = docker.ensure_self_image(WEB_IMAGE, &entrypoint).await;
     image.context("importing the web server's image")
 }
 
@@ -452,11 +463,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directories = RuntimeOptions::below(directory.path());
         let first = directories.lock_run_dir().unwrap();
-        let refused = directories.lock_run_dir().unwrap_err().to_string();
+        let error = directories.lock_run_dir().unwrap_err().to_string();
         let path_text = directory.path().display().to_string();
         assert!(
-            refused.contains(&path_text) && refused.contains("--run-dir"),
-            "{refused}"
+            error.contains(&path_text) && error.contains("--run-dir"),
+            "{error}"
         );
         drop(first);
         directories.lock_run_dir().unwrap();

@@ -1,7 +1,7 @@
 //! `kagero evict`: announces that a node's machine will be taken away soon.
 //!
-//! After the announcement, the node hands over its leadership and its vote, and its pods are replaced. The command does
-//! not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
+//! After the announcement, the node hands over its roles as leader and as voter, and its pods are replaced. The command
+//! does not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use jiff::SignedDuration;
 
 use super::access::Access;
 use super::client::ClientError;
-use super::output::Output;
+use super::output::OutputFormat;
 use super::secret_source::SecretSource;
 use crate::actors::protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
 
@@ -39,20 +39,20 @@ pub struct EvictArgs {
     #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub within: Duration,
     /// API of any node, HOST:PORT
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::parse_address)]
     pub api: String,
     /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    pub output: Output,
+    pub output: OutputFormat,
 }
 
 impl EvictArgs {
     /// Sends the announcement.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let client = Access::to(&self.api, self.secret.as_ref())
+        let client = Access::for_address(&self.api, self.secret.as_ref())
             .await?
             .client()?;
         let request = serde_json::to_value(Evict {
@@ -69,12 +69,12 @@ impl EvictArgs {
             ),
             answer => answer.with_context(|| format!("asking {}", self.api))?,
         };
-        let evicted: Evicted = serde_json::from_value(answer).context("not a kagero API")?;
+        let eviction: Evicted = serde_json::from_value(answer).context("not a kagero API")?;
         super::print(match self.output {
-            Output::Json => serde_json::to_string_pretty(&evicted)? + "\n",
-            Output::Table => format!(
+            OutputFormat::Json => serde_json::to_string_pretty(&eviction)? + "\n",
+            OutputFormat::Table => format!(
                 "node {} (incarnation {}) goes away at {}\n",
-                evicted.node, evicted.incarnation, evicted.deadline
+                eviction.node, eviction.incarnation, eviction.deadline
             ),
         });
         Ok(())
@@ -83,10 +83,9 @@ impl EvictArgs {
 
 /// Parses a duration such as `1m30s`.
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let expected = "expected a duration such as 30s, 2m or 1m30s";
-    let parsed: SignedDuration = text.parse().map_err(|_| expected.to_owned())?;
-    let parsed =
-        Duration::try_from(parsed).map_err(|_| format!("{expected}, not a negative one"))?;
+    let hint = "expected a duration such as 30s, 2m or 1m30s";
+    let parsed: SignedDuration = text.parse().map_err(|_| hint.to_owned())?;
+    let parsed = Duration::try_from(parsed).map_err(|_| format!("{hint}, not a negative one"))?;
     if parsed > Duration::from_millis(EVICT_MS_MAX) {
         return Err("expected no more than a day".to_owned());
     }

@@ -30,13 +30,14 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::signals::Stop;
+use super::signals::StopSignals;
 use super::{AlreadyReported, RuntimeChoice, edges, print_stderr};
 use crate::env::entropy::Entropy;
 use crate::env::node_network::has_network_capabilities;
 
-/// How many files the helper gets: standard input, output and error, the working directory, and the mount namespace.
-const FILE_COUNT: usize = 5;
+/// How many file descriptors the helper gets: standard input, output and error, the working directory, and the mount
+/// namespace.
+const FD_COUNT: usize = 5;
 /// The first line that the helper sends if it has started the command. Any other first line is an error message. When
 /// the command ends, the helper sends the exit code as a second line.
 const STARTED: &str = "started";
@@ -44,13 +45,15 @@ const STARTED: &str = "started";
 /// How long to wait for the helper's password. The helper sends the password at once, but the machine may be busy.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the helper runs, as one line of JSON.
+/// The command that the helper must run. It is sent to the helper as one line of JSON.
 #[derive(Serialize, Deserialize)]
 struct Request {
     program: PathBuf,
     arguments: Vec<OsString>,
     variables: Vec<(OsString, OsString)>,
+    /// The user's primary group.
     group: u32,
+    /// The user's supplementary groups.
     groups: Vec<u32>,
 }
 
@@ -66,7 +69,7 @@ pub struct RuntimeArgs {
     pub no_helper: bool,
 }
 
-/// The process that runs the cluster.
+/// Which process runs the cluster.
 pub(super) enum Runner {
     /// This process, with this runtime.
     ThisProcess(RuntimeChoice),
@@ -75,10 +78,10 @@ pub(super) enum Runner {
 }
 
 impl RuntimeArgs {
-    /// Chooses the runtime, and starts a helper if the runtime needs one. Prints what was chosen, and what will not
-    /// work.
-    pub(super) async fn choose(self) -> Runner {
-        let runtime = edges::resolve(self.runtime).await;
+    /// Chooses the runtime, and starts a helper if the runtime needs one. Prints the choice, and warns if Services will
+    /// not work.
+    pub(super) async fn choose_runner(self) -> Runner {
+        let runtime = edges::resolve_local_runtime(self.runtime).await;
         if runtime == RuntimeChoice::Docker && !has_network_capabilities() && !self.no_helper {
             match Helper::start().await {
                 Ok(helper) => return Runner::Helper(helper),
@@ -114,8 +117,8 @@ impl Helper {
         let mut stream = tokio::select! {
             biased;
             accepted = accept(&listener, &password) => accepted?,
-            ended = edges::run_helper(arguments) => {
-                ended?;
+            helper_result = edges::run_helper(arguments) => {
+                helper_result?;
                 bail!("the engine's containers cannot have root's rights on this machine");
             }
         };
@@ -123,7 +126,7 @@ impl Helper {
             "a helper container gives this command the rights to change the machine's network; with --no-helper, Services do not work",
         );
         stream.writable().await?;
-        send_files(&stream).context("sending files to the helper")?;
+        send_fds(&stream).context("sending files to the helper")?;
         let request = serde_json::to_string(&Request::for_this_process()?)?;
         stream.write_all(format!("{request}\n").as_bytes()).await?;
         let mut lines = BufReader::new(stream).lines();
@@ -133,9 +136,12 @@ impl Helper {
     }
 
     /// Forwards signals until the command ends, then returns the command's result.
-    pub(super) async fn forward_signals(mut self, mut stop: Stop) -> anyhow::Result<()> {
+    pub(super) async fn forward_signals(
+        mut self,
+        mut stop_signals: StopSignals,
+    ) -> anyhow::Result<()> {
         let line = loop {
-            match stop.or(self.0.next_line()).await {
+            match stop_signals.race(self.0.next_line()).await {
                 Ok(line) => break line?,
                 Err(signal) => {
                     let line = format!("{signal}\n");
@@ -169,9 +175,9 @@ impl Request {
     }
 }
 
-/// Waits until the helper connects and sends the password. Being root is not enough, because root in any container
-/// that uses the machine's network can connect. The password is in the helper's arguments, which other containers
-/// cannot see.
+/// Waits until the helper connects and sends the password. It is not enough to check that the peer is root, because
+/// root in any container that shares the machine's network can connect. The password is in the helper's arguments,
+/// which other containers cannot see.
 async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStream> {
     loop {
         let (mut stream, _) = listener.accept().await?;
@@ -187,24 +193,24 @@ async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStrea
 }
 
 /// Sends the file descriptors to the helper. They are attached to a message of one byte.
-fn send_files(stream: &UnixStream) -> io::Result<()> {
-    let (input, output, errors) = (io::stdin(), io::stdout(), io::stderr());
+fn send_fds(stream: &UnixStream) -> io::Result<()> {
+    let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
     let directory = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-    let mounts = File::open("/proc/self/ns/mnt")?;
-    let files: [_; FILE_COUNT] = [
-        input.as_fd(),
-        output.as_fd(),
-        errors.as_fd(),
+    let mount_namespace = File::open("/proc/self/ns/mnt")?;
+    let fds: [_; FD_COUNT] = [
+        stdin.as_fd(),
+        stdout.as_fd(),
+        stderr.as_fd(),
         directory.as_fd(),
-        mounts.as_fd(),
+        mount_namespace.as_fd(),
     ];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILE_COUNT))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&files));
+    let mut buffer = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FD_COUNT))];
+    let mut control_messages = SendAncillaryBuffer::new(&mut buffer);
+    control_messages.push(SendAncillaryMessage::ScmRights(&fds));
     sendmsg(
         stream,
         &[IoSlice::new(&[0])],
-        &mut control,
+        &mut control_messages,
         SendFlags::empty(),
     )?;
     Ok(())
@@ -214,7 +220,7 @@ fn send_files(stream: &UnixStream) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Needs root, because the helper runs as root.
+    /// This test must run as root, because `accept` ignores connections of other users.
     #[tokio::test]
     async fn only_a_process_with_the_password_is_accepted_as_the_helper() {
         let directory = tempfile::tempdir().unwrap();
@@ -225,6 +231,7 @@ mod tests {
             client.write_all(sent_password.as_bytes()).await.unwrap();
         }
         let mut accepted = accept(&listener, "right").await.unwrap();
+        // The byte after the password shows that the third client was accepted.
         assert_eq!(accepted.read_u8().await.unwrap(), b'2');
     }
 }

@@ -14,8 +14,8 @@ use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveErr
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::output::{Output, table};
-use super::run::containers::{by_registry, mirror};
+use super::output::{OutputFormat, table};
+use super::run::containers::{mirrors_by_registry, parse_mirror};
 use super::{edges, print, print_stderr};
 use crate::env::native::DOCKER_CONFIG;
 
@@ -61,14 +61,14 @@ enum ImageCommand {
         #[arg(value_name = "IMAGE")]
         image: String,
         /// Mirrors to try before a registry, as in `kagero run --registry-mirrors`
-        #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = mirror)]
+        #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = parse_mirror)]
         registry_mirrors: Vec<(String, String)>,
     },
     /// List the images
     Ls {
         /// Output format
         #[arg(short, long, value_enum, default_value = "table")]
-        output: Output,
+        output: OutputFormat,
     },
     /// Remove images by name or id
     Rm {
@@ -84,10 +84,10 @@ impl ImageArgs {
         let mirrors = match &self.command {
             ImageCommand::Pull {
                 registry_mirrors, ..
-            } => by_registry(registry_mirrors),
+            } => mirrors_by_registry(registry_mirrors),
             _ => BTreeMap::new(),
         };
-        let store = open(&self.image_dir, mirrors)?;
+        let store = open_store(&self.image_dir, mirrors)?;
         match self.command {
             ImageCommand::Import { archive, name } => {
                 let content: Box<dyn Read> = if archive.as_os_str() == "-" {
@@ -97,13 +97,13 @@ impl ImageArgs {
                     Box::new(opened.with_context(|| archive.display().to_string())?)
                 };
                 let imported = store.import(content, name.as_deref())?;
-                imported.iter().for_each(print_name);
+                imported.iter().for_each(print_names);
                 Ok(())
             }
             ImageCommand::Pull { image, .. } => {
-                let credentials = Credentials::of_docker(Path::new(DOCKER_CONFIG))?;
+                let credentials = Credentials::from_docker_config(Path::new(DOCKER_CONFIG))?;
                 let progress = watch::Sender::new(Progress::default());
-                print_name(&store.pull(&image, &credentials, &progress).await?);
+                print_names(&store.pull(&image, &credentials, &progress).await?);
                 Ok(())
             }
             ImageCommand::Ls { output } => {
@@ -115,7 +115,10 @@ impl ImageArgs {
     }
 }
 
-fn open(directory: &Path, mirrors: BTreeMap<String, Vec<String>>) -> anyhow::Result<ImageStore> {
+fn open_store(
+    directory: &Path,
+    mirrors: BTreeMap<String, Vec<String>>,
+) -> anyhow::Result<ImageStore> {
     anyhow::ensure!(
         rustix::process::geteuid().is_root(),
         "the images belong to root: run this command as root"
@@ -127,13 +130,13 @@ fn open(directory: &Path, mirrors: BTreeMap<String, Vec<String>>) -> anyhow::Res
     Ok(ImageStore::open(directory, options)?)
 }
 
-fn print_name(image: &Image) {
+fn print_names(image: &Image) {
     print(format_args!("{}\n", image.names.join("\n")));
 }
 
-fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
-    if output == Output::Json {
-        let image = |image: &Image| {
+fn render_list(images: &[Image], output: OutputFormat) -> anyhow::Result<String> {
+    if output == OutputFormat::Json {
+        let to_json = |image: &Image| {
             json!({
                 "id": image.id.to_string(),
                 "names": image.names,
@@ -141,7 +144,7 @@ fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
                 "bytes": image.bytes,
             })
         };
-        let entries: Vec<_> = images.iter().map(image).collect();
+        let entries: Vec<_> = images.iter().map(to_json).collect();
         return Ok(serde_json::to_string_pretty(&entries)? + "\n");
     }
     let mut rows = table(&["NAME", "ID", "SIZE"]);
@@ -163,7 +166,7 @@ fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
     Ok(format!("{rows}\n"))
 }
 
-/// Removes as many of the images as possible. Fails if any could not be removed.
+/// Removes as many of the images as possible. Returns an error if at least one image could not be removed.
 fn remove(store: &ImageStore, images: &[String]) -> anyhow::Result<()> {
     let mut failures = 0;
     for image in images {

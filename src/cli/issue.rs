@@ -4,11 +4,11 @@
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use kagero_trust::{ADMINS, Allowed, ClusterSecret, JoinTokens};
+use kagero_trust::{ADMINS, ClusterSecret, JoinTokenIssuer, TokenScope};
 
 use super::access::Credentials;
 use super::kubeconfig;
-use super::run::label;
+use super::run::parse_label;
 use super::secret_source::SecretSource;
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
@@ -46,17 +46,17 @@ The cluster does not store the token, so it works as long as the cluster's secre
 #[derive(Args, Debug)]
 pub struct TokenArgs {
     /// Name of the token, used to revoke it
-    #[arg(value_name = "NAME", value_parser = token_name)]
+    #[arg(value_name = "NAME", value_parser = parse_token_name)]
     pub name: String,
     /// Node names allowed to join with this token; * matches any text
-    #[arg(long, value_name = "PATTERN,…", value_delimiter = ',', required = true, value_parser = node_pattern)]
+    #[arg(long, value_name = "PATTERN,…", value_delimiter = ',', required = true, value_parser = parse_node_pattern)]
     pub nodes: Vec<String>,
     /// Labels to set on these nodes. KEY=* lets each node choose the value with --node-labels; other labels are not allowed
-    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = allowed_label)]
+    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_allowed_label)]
     pub labels: Vec<(String, String)>,
     /// How long nodes can join with the token, e.g. 12h, 90d or 1y. Joined nodes remain after it expires [default: no
     /// expiry]
-    #[arg(long = "for", value_name = "TIME", value_parser = validity)]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_validity)]
     pub validity: Option<Duration>,
     /// File or vault with the cluster's secret
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
@@ -71,20 +71,20 @@ impl TokenArgs {
         let expires_at = self.validity.map(|validity| now + validity);
         let expires_at =
             expires_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let allowed = Allowed {
+        let allowed = TokenScope {
             token: self.name.clone(),
             nodes: self.nodes.clone(),
             labels: self.labels.iter().cloned().collect(),
             ends: expires_at.map(|time| time.as_secs()),
         };
-        let token = JoinTokens::new(&secret).sign(&allowed);
+        let token = JoinTokenIssuer::new(&secret).sign(&allowed);
         super::print(format_args!("{token}\n"));
         Ok(())
     }
 }
 
 /// Checks the name of a token.
-fn token_name(text: &str) -> Result<String, String> {
+fn parse_token_name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     let is_valid = !text.is_empty() && text.len() <= 63 && text.chars().all(is_allowed);
     is_valid.then(|| text.to_owned()).ok_or_else(|| {
@@ -92,22 +92,22 @@ fn token_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// Checks a pattern for names of nodes.
-fn node_pattern(text: &str) -> Result<String, String> {
+/// Checks a pattern for node names. The pattern must be a valid node name if each `*` is replaced by a letter.
+fn parse_node_pattern(text: &str) -> Result<String, String> {
     names::node_name(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("no node can have a name like `{text}`: {problem}"))
     })
 }
 
-/// Checks a label that a token allows.
-fn allowed_label(text: &str) -> Result<(String, String), String> {
+/// Parses a label that a token allows. For `KEY=*`, only the key is checked, together with a dummy value.
+fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
     match text.strip_suffix("=*") {
-        Some(key) => label(&format!("{key}=any")).map(|(key, _)| (key, "*".to_owned())),
-        None => label(text),
+        Some(key) => parse_label(&format!("{key}=any")).map(|(key, _)| (key, "*".to_owned())),
+        None => parse_label(text),
     }
 }
 
-/// The longest time for which a kubeconfig or a token may be valid. There is a limit because a later version of Kagero
+/// The longest time for which a kubeconfig or a token may be valid. The limit exists because a later version of Kagero
 /// may derive the cluster's certificate authorities in another way.
 const VALIDITY_DAYS_MAX: u64 = 3_650;
 
@@ -121,18 +121,18 @@ pub struct KubeconfigArgs {
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
     /// API address of any node, or of a load balancer in front of the nodes
-    #[arg(long, value_name = "HOST:PORT", value_parser = super::address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::parse_address)]
     pub server: String,
     /// Group of the user; may be repeated. `kagero:admins` has full access
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
     /// Validity period, e.g. 12h, 90d or 1y
-    #[arg(long = "for", value_name = "TIME", default_value = "1y", value_parser = validity)]
+    #[arg(long = "for", value_name = "TIME", default_value = "1y", value_parser = parse_validity)]
     pub validity: Duration,
 }
 
 /// Prints a new secret.
-pub(super) fn secret() {
+pub(super) fn print_new_secret() {
     let secret = ClusterSecret::generate(Entropy::from_system().bytes());
     super::print(format_args!("{secret}\n"));
 }
@@ -158,8 +158,8 @@ impl KubeconfigArgs {
     }
 }
 
-/// Parses a time such as `12h`, `90d` or `1y`.
-fn validity(text: &str) -> Result<Duration, String> {
+/// Parses a duration such as `12h`, `90d` or `1y`.
+fn parse_validity(text: &str) -> Result<Duration, String> {
     const HOUR_SECONDS: u64 = 3_600;
     let invalid = || format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y");
     let unit = text.chars().next_back().ok_or_else(invalid)?;
@@ -182,8 +182,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_validity_has_a_unit_and_a_limit() {
-        let days = |text: &str| validity(text).map(|time| time.as_secs() / 86_400);
+    fn a_validity_needs_a_unit_and_is_at_most_ten_years() {
+        let days = |text: &str| parse_validity(text).map(|time| time.as_secs() / 86_400);
         assert_eq!(
             [days("48h"), days("90d"), days("1y")],
             [Ok(2), Ok(90), Ok(365)]
@@ -198,7 +198,7 @@ mod tests {
             "99999999999999999999d",
             "1ä",
         ] {
-            assert!(validity(invalid).is_err(), "{invalid}");
+            assert!(parse_validity(invalid).is_err(), "{invalid}");
         }
     }
 }

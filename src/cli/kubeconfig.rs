@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::credentials::Credentials;
 
+/// The keys of a kubeconfig whose values are lists of named entries.
 const ENTRY_LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 
 /// The file that kubectl would use: the first one in `$KUBECONFIG`, or else `~/.kube/config`.
@@ -38,31 +39,32 @@ pub struct CurrentContext {
 pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
     let config = read(path)?;
     let path_text = path.display();
-    let current = config["current-context"].as_str();
-    let current = current.filter(|name| !name.is_empty());
-    let current = current.with_context(|| format!("{path_text} has no current-context"))?;
-    let context = find_entry(&config, "contexts", current)
-        .with_context(|| format!("{path_text} has no context {current}"))?;
+    let context_name = config["current-context"].as_str();
+    let context_name = context_name.filter(|name| !name.is_empty());
+    let context_name =
+        context_name.with_context(|| format!("{path_text} has no current-context"))?;
+    let context = find_entry(&config, "contexts", context_name)
+        .with_context(|| format!("{path_text} has no context {context_name}"))?;
     let cluster = context["context"]["cluster"].as_str().unwrap_or_default();
     let cluster = find_entry(&config, "clusters", cluster)
-        .with_context(|| format!("{path_text} has no cluster of context {current}"))?;
+        .with_context(|| format!("{path_text} has no cluster of context {context_name}"))?;
     let user = context["context"]["user"].as_str().unwrap_or_default();
     let user = find_entry(&config, "users", user).map_or(&Value::Null, |user| &user["user"]);
-    let read_server = || {
+    let read_context = || {
         let cluster = &cluster["cluster"];
         let url = cluster["server"].as_str().unwrap_or_default();
         let is_secure = url.starts_with("https://");
-        let credentials = is_secure.then(|| credentials(path, cluster, user));
+        let credentials = is_secure.then(|| read_credentials(path, cluster, user));
         anyhow::Ok(CurrentContext {
             address: host_and_port(url)?,
             credentials: credentials.transpose()?,
         })
     };
-    read_server().with_context(|| format!("{path_text}, context {current}"))
+    read_context().with_context(|| format!("{path_text}, context {context_name}"))
 }
 
 /// Reads the certificates from a cluster's entry and a user's entry.
-fn credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Credentials> {
+fn read_credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Credentials> {
     let read_pem = |entry: &Value, key: &str| {
         if let Some(data) = entry[format!("{key}-data")].as_str() {
             let bytes = STANDARD
@@ -96,7 +98,7 @@ fn credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Cre
 
 /// Converts `https://host:port` or `http://host:port` to `host:port`.
 pub fn host_and_port(url: &str) -> anyhow::Result<String> {
-    let (rest, port) = match (url.strip_prefix("https://"), url.strip_prefix("http://")) {
+    let (rest, default_port) = match (url.strip_prefix("https://"), url.strip_prefix("http://")) {
         (Some(rest), _) => (rest, 443),
         (None, Some(rest)) => (rest, 80),
         (None, None) => bail!("server {url}: expected https://HOST:PORT"),
@@ -109,9 +111,9 @@ pub fn host_and_port(url: &str) -> anyhow::Result<String> {
     {
         address.to_owned()
     } else {
-        format!("{address}:{port}")
+        format!("{address}:{default_port}")
     };
-    super::address(&with_port).map_err(|error| anyhow::anyhow!("server {url}: {error}"))
+    super::parse_address(&with_port).map_err(|error| anyhow::anyhow!("server {url}: {error}"))
 }
 
 /// The `host:port` of a cluster's server; `None` if the cluster or the file does not exist.
@@ -128,9 +130,9 @@ pub fn server_of(path: &Path, name: &str) -> anyhow::Result<Option<String>> {
 
 /// What [`add`] has changed. [`remove`] needs this record to undo the changes.
 #[derive(Debug)]
-pub struct Added {
+pub struct AddedEntries {
     path: PathBuf,
-    /// Name and server's `host:port` of each entry.
+    /// Each added entry, as its name and its server's `host:port`.
     entries: Vec<(String, String)>,
     /// Directories that were created for the file, the deepest first.
     created_directories: Vec<PathBuf>,
@@ -161,24 +163,25 @@ fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Cred
         user["client-certificate-data"] = encoded(certificate);
         user["client-key-data"] = encoded(key);
     }
-    let added = [
+    let new_entries = [
         json!({"name": name, "cluster": cluster}),
         json!({"name": name, "context": {"cluster": name, "user": name, "namespace": "default"}}),
         json!({"name": name, "user": user}),
     ];
-    for (list, entry) in ENTRY_LISTS.iter().zip(added) {
+    for (list, entry) in ENTRY_LISTS.iter().zip(new_entries) {
         if let Value::Array(entries) = &mut config[list] {
             entries.push(entry);
         }
     }
 }
 
-/// Adds a context for each server; the first one becomes the current context. Entries with the same names are replaced.
+/// Adds a context for each of `entries`, which are pairs of a name and a server's `host:port`. The first context
+/// becomes the current one. Existing entries with the same names are replaced.
 pub fn add(
     path: &Path,
     entries: &[(String, String)],
     credentials: &Credentials,
-) -> anyhow::Result<Added> {
+) -> anyhow::Result<AddedEntries> {
     let names: Vec<_> = entries.iter().map(|(name, _)| name.as_str()).collect();
     let mut config = if path.exists() {
         without_entries(read(path)?, &names)
@@ -199,7 +202,7 @@ pub fn add(
         remove_empty_directories(&created_directories);
     }
     written?;
-    Ok(Added {
+    Ok(AddedEntries {
         path: path.to_owned(),
         entries: entries.to_vec(),
         created_directories,
@@ -218,7 +221,7 @@ fn remove_empty_directories(directories: &[PathBuf]) {
 
 /// Removes the entries that [`add`] added. Removes the file too if no other entries are left. The previous context
 /// becomes the current context again, unless the user has chosen another context in the meantime.
-pub fn remove(added: &Added) -> anyhow::Result<()> {
+pub fn remove(added: &AddedEntries) -> anyhow::Result<()> {
     let path = &added.path;
     if !path.exists() {
         return Ok(());
@@ -229,8 +232,8 @@ pub fn remove(added: &Added) -> anyhow::Result<()> {
         let cluster = find_entry(&config, "clusters", name);
         cluster.is_some_and(|cluster| cluster["cluster"]["server"] == url(server))
     };
-    let names: Vec<_> = added.entries.iter().filter(is_unchanged).collect();
-    let names: Vec<_> = names.iter().map(|(name, _)| name.as_str()).collect();
+    let own_entries: Vec<_> = added.entries.iter().filter(is_unchanged).collect();
+    let names: Vec<_> = own_entries.iter().map(|(name, _)| name.as_str()).collect();
     let mut config = without_entries(config.clone(), &names);
     let is_empty_list = |list: &str| config[list].as_array().is_none_or(Vec::is_empty);
     if ENTRY_LISTS.iter().all(|list| is_empty_list(list)) {
@@ -291,7 +294,7 @@ fn write(path: &Path, config: &Value) -> anyhow::Result<()> {
     write_private(path, text.as_bytes()).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Replaces a file atomically. At no time can anybody but the owner read the new file.
+/// Replaces a file atomically. Only the owner can read the new file, even while it is being written.
 pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     if let Some(directory) = target.parent() {
@@ -311,7 +314,7 @@ pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
         })
         .and_then(|()| fs::rename(&temporary, &target));
     if written.is_err() {
-        // Ignore a failure of the cleanup, and return the error of the write.
+        // Ignore an error of the clean-up, because the error of the write is more useful.
         let _ = fs::remove_file(&temporary);
     }
     written
@@ -323,7 +326,7 @@ mod tests {
 
     use super::*;
 
-    fn user() -> Credentials {
+    fn credentials() -> Credentials {
         Credentials {
             authorities: "an authority".into(),
             server_name: Some("kagero".into()),
@@ -331,11 +334,11 @@ mod tests {
         }
     }
 
-    fn add(path: &Path, entries: &[(String, String)]) -> anyhow::Result<Added> {
-        super::add(path, entries, &user())
+    fn add(path: &Path, entries: &[(String, String)]) -> anyhow::Result<AddedEntries> {
+        super::add(path, entries, &credentials())
     }
 
-    fn server(path: &Path) -> anyhow::Result<String> {
+    fn current_server(path: &Path) -> anyhow::Result<String> {
         Ok(current_context(path)?.address)
     }
 
@@ -343,10 +346,10 @@ mod tests {
     fn a_written_kubeconfig_can_be_read_back() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
-        fs::write(&path, render("mine", "[::1]:6443", &user())).unwrap();
+        fs::write(&path, render("mine", "[::1]:6443", &credentials())).unwrap();
         let expected = CurrentContext {
             address: "[::1]:6443".into(),
-            credentials: Some(user()),
+            credentials: Some(credentials()),
         };
         assert_eq!(current_context(&path).unwrap(), expected);
         // Other tools write certificates as separate files next to the kubeconfig.
@@ -375,7 +378,7 @@ mod tests {
         let added = add(&path, &entries()).unwrap();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(server(&path).unwrap(), "127.0.0.1:6443");
+        assert_eq!(current_server(&path).unwrap(), "127.0.0.1:6443");
         let file_count = fs::read_dir(path.parent().unwrap()).unwrap().count();
         assert_eq!(file_count, 1, "no temporary file should be left");
         remove(&added).unwrap();
@@ -389,8 +392,9 @@ mod tests {
     #[test]
     fn a_failed_write_leaves_no_new_directory() {
         let directory = tempfile::tempdir().unwrap();
-        let long = "x".repeat(300);
-        let path = directory.path().join("nope/deeper").join(long);
+        // The write fails because a file name can have at most 255 bytes.
+        let too_long_name = "x".repeat(300);
+        let path = directory.path().join("nope/deeper").join(too_long_name);
         assert!(add(&path, &entries()).is_err());
         assert!(!directory.path().join("nope").exists());
     }
@@ -402,7 +406,7 @@ mod tests {
         let first = add(&path, &entries()).unwrap();
         let second = add(&path, &[("kagero-dev".into(), "127.0.0.1:1".into())]).unwrap();
         remove(&first).unwrap();
-        assert_eq!(server(&path).unwrap(), "127.0.0.1:1");
+        assert_eq!(current_server(&path).unwrap(), "127.0.0.1:1");
         let server_named = |name| server_of(&path, name).unwrap();
         assert_eq!(server_named("kagero-dev").as_deref(), Some("127.0.0.1:1"));
         assert_eq!(server_named("kagero-dev-n2"), None);
@@ -429,19 +433,19 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_a_killed_run_are_replaced() {
+    fn entries_left_by_a_killed_cluster_are_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
         let existing_yaml = "contexts: [{name: work, context: {cluster: work}}, {name: home}]\n";
         fs::write(&path, existing_yaml).unwrap();
-        let _killed = add(&path, &entries()).unwrap();
+        let _never_removed = add(&path, &entries()).unwrap();
         let added = add(&path, &entries()).unwrap();
         let after_add = read(&path).unwrap();
         assert_eq!(after_add["contexts"].as_array().unwrap().len(), 4);
         // As if the user had run `kubectl config use-context` in the meantime.
-        let mut chosen = after_add;
-        chosen["current-context"] = json!("home");
-        write(&path, &chosen).unwrap();
+        let mut switched_config = after_add;
+        switched_config["current-context"] = json!("home");
+        write(&path, &switched_config).unwrap();
         remove(&added).unwrap();
         let after_remove = read(&path).unwrap();
         assert_eq!(after_remove["contexts"].as_array().unwrap().len(), 2);
@@ -464,11 +468,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
         fs::write(&path, "clusters: []\n").unwrap();
-        let error = server(&path).unwrap_err().to_string();
+        let error = current_server(&path).unwrap_err().to_string();
         assert!(error.contains("no current-context"), "{error}");
         fs::write(&path, "[1]").unwrap();
         assert!(
-            server(&path)
+            current_server(&path)
                 .unwrap_err()
                 .to_string()
                 .contains("not a kubeconfig")

@@ -18,7 +18,9 @@ use clap::ValueEnum;
 use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::directory::{LOCK, PREFIX, RUNTIME, create_private, parents, try_lock_file};
+use super::directory::{
+    LOCK_FILE, NAME_PREFIX, RUNTIME_FILE, create_private_file, parent_candidates, try_lock_file,
+};
 use super::edges::CLOSE_TIMEOUT;
 use super::{RuntimeChoice, edges, print_stderr};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
@@ -26,11 +28,11 @@ use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 /// A directory without a lock file counts as an orphan once it is this old. In a younger directory, the owner may be
 /// about to create the lock file.
 const ORPHAN_AGE_MIN: Duration = Duration::from_secs(60);
-/// Timeout for each request to the container engine, on a busy machine.
+/// Timeout for each request to the container engine. It is long enough for a busy machine.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for containers that a killed node had requested, and that the container engine is still creating.
-/// The engine's responses went to the killed node, so waiting is the only option. A node that stops normally waits
-/// equally long.
+/// This process cannot learn when the engine is done, because the engine responds to the killed node. A node that stops
+/// normally waits for the same time.
 const LATE_CREATIONS_TIMEOUT: Duration = CLOSE_TIMEOUT;
 /// Delay between two checks for containers that the engine has created late.
 const LATE_CREATIONS_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,7 +40,7 @@ const LATE_CREATIONS_INTERVAL: Duration = Duration::from_millis(250);
 /// Removes this user's orphaned directories and their pods, and prints a line for each directory. Errors are only
 /// printed, so they do not keep a new cluster from starting.
 pub async fn remove_orphans() {
-    for parent in parents().into_iter().collect::<BTreeSet<_>>() {
+    for parent in parent_candidates().into_iter().collect::<BTreeSet<_>>() {
         for (path, _lock) in lock_orphans(&parent) {
             let path_text = path.display();
             match remove_orphan(&path).await {
@@ -54,50 +56,52 @@ pub async fn remove_orphans() {
 }
 
 /// Finds the orphaned directories in `parent`. Locks them, so that no other process removes them at the same time.
+/// Returns each path with its locked file.
 fn lock_orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     let Ok(entries) = fs::read_dir(parent) else {
-        return Vec::new(); // not there, or another user's
+        return Vec::new(); // `parent` does not exist, or belongs to another user
     };
     let paths = entries.flatten().map(|entry| entry.path());
-    let orphan = |path: PathBuf| {
+    let lock_orphan = |path: PathBuf| {
         let lock = is_own_cluster_directory(&path)
             .then(|| lock_if_orphan(&path))
             .flatten()?;
         Some((path, lock))
     };
-    let mut found: Vec<_> = paths.filter_map(orphan).collect();
-    found.sort_by(|(a, _), (b, _)| a.cmp(b));
-    found
+    let mut orphans: Vec<_> = paths.filter_map(lock_orphan).collect();
+    orphans.sort_by(|(a, _), (b, _)| a.cmp(b));
+    orphans
 }
 
 /// Whether a directory has a name like `kagero-0123abcd` and belongs to this user. The owner matters because any user
 /// may create such a directory in a shared place, and the content of an orphan decides which pods are removed.
 fn is_own_cluster_directory(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let digits = name.strip_prefix(PREFIX);
+    let digits = name.strip_prefix(NAME_PREFIX);
     digits.is_some_and(|digits| {
         digits.len() == 8 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
-    }) && fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir() && is_private(&meta))
+    }) && fs::symlink_metadata(path)
+        .is_ok_and(|metadata| metadata.is_dir() && is_private(&metadata))
 }
 
 /// Whether a file belongs to this user, and no other user may write to it.
-fn is_private(meta: &fs::Metadata) -> bool {
-    meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0
+fn is_private(metadata: &fs::Metadata) -> bool {
+    metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o022 == 0
 }
 
 /// Locks a directory if no other process holds its lock. Returns `None` if the lock is held, and after any error.
 fn lock_if_orphan(path: &Path) -> Option<File> {
-    let lock = match open_nofollow(&path.join(LOCK)) {
+    let lock = match open_nofollow(&path.join(LOCK_FILE)) {
         // The owner has not created the lock file yet, or was killed before it could.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let modified_at = fs::metadata(path).and_then(|meta| meta.modified());
+            let modified_at = fs::metadata(path).and_then(|metadata| metadata.modified());
             age_of(modified_at.ok()?).filter(|age| *age > ORPHAN_AGE_MIN)?;
-            create_private(&path.join(LOCK)).ok()?
+            create_private_file(&path.join(LOCK_FILE)).ok()?
         }
         lock => lock.ok()?,
     };
-    let meta = lock.metadata().ok()?;
-    let is_private_file = meta.is_file() && is_private(&meta);
+    let metadata = lock.metadata().ok()?;
+    let is_private_file = metadata.is_file() && is_private(&metadata);
     (is_private_file && try_lock_file(&lock).unwrap_or(false)).then_some(lock)
 }
 
@@ -119,14 +123,16 @@ fn age_of(time: SystemTime) -> Option<Duration> {
 async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     let entries = fs::read_dir(path)?.collect::<Result<Vec<_>, _>>()?;
     let is_dir = |entry: &&fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
-    let nodes = entries.iter().filter(is_dir).map(fs::DirEntry::path);
-    // The nodes died together with the directory's owner. Use their last write to a file as the earliest possible time.
+    let node_directories = entries.iter().filter(is_dir).map(fs::DirEntry::path);
+    // The nodes died together with the directory's owner, at an unknown time. Estimate that time by their last write to
+    // a file.
     let idle_time = last_modified(path).and_then(age_of).unwrap_or_default();
     let died_at = Instant::now().checked_sub(idle_time);
     let mut containers = 0;
     if let Some(choice) = runtime_of(path)? {
-        for node in nodes {
-            let runtime = edges::runtime(choice, &RuntimeOptions::below(&node)).await?;
+        for node_directory in node_directories {
+            let runtime = edges::runtime(choice, &RuntimeOptions::below(&node_directory)).await?;
+            // Only Docker goes on creating containers after a node has died.
             let died_at = died_at.filter(|_| choice == RuntimeChoice::Docker);
             containers += remove_pods_of_dead_node(&*runtime, died_at).await?;
             runtime.retire().await?;
@@ -136,12 +142,12 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     Ok(containers)
 }
 
-/// The runtime of an orphan's pods; `None` if the owner was killed before it wrote the file [`RUNTIME`].
+/// The runtime of an orphan's pods; `None` if the owner was killed before it wrote the file [`RUNTIME_FILE`].
 fn runtime_of(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
-    match fs::read_to_string(path.join(RUNTIME)) {
+    match fs::read_to_string(path.join(RUNTIME_FILE)) {
         Ok(name) => RuntimeChoice::from_str(&name, false)
             .map(Some)
-            .map_err(|error| anyhow::anyhow!("{RUNTIME}: {error}")),
+            .map_err(|error| anyhow::anyhow!("{RUNTIME_FILE}: {error}")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -151,12 +157,15 @@ fn runtime_of(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
 fn last_modified(path: &Path) -> Option<SystemTime> {
     let entries = fs::read_dir(path).ok()?.flatten();
     let times = entries.flat_map(|entry| {
-        let meta = entry.metadata().ok();
-        let below = meta
+        let metadata = entry.metadata().ok();
+        let newest_inside = metadata
             .as_ref()
-            .filter(|meta| meta.is_dir())
+            .filter(|metadata| metadata.is_dir())
             .and_then(|_| last_modified(&entry.path()));
-        [meta.and_then(|meta| meta.modified().ok()), below]
+        [
+            metadata.and_then(|metadata| metadata.modified().ok()),
+            newest_inside,
+        ]
     });
     times.flatten().max()
 }
@@ -167,12 +176,12 @@ pub async fn remove_pods_of_dead_node(
     runtime: &dyn ContainerRuntime,
     died_at: Option<Instant>,
 ) -> anyhow::Result<usize> {
-    let until = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
+    let deadline = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
     let mut total = 0;
     loop {
         let removed = remove_pods(runtime).await?;
         total += removed;
-        if removed == 0 && until.is_none_or(|until| Instant::now() >= until) {
+        if removed == 0 && deadline.is_none_or(|deadline| Instant::now() >= deadline) {
             return Ok(total);
         }
         sleep(LATE_CREATIONS_INTERVAL).await;
@@ -213,13 +222,13 @@ mod tests {
     use rustix::fs::FileType;
 
     use super::*;
-    use crate::cli::directory::Directory;
+    use crate::cli::directory::ClusterDirectory;
     use crate::env::entropy::Entropy;
 
     #[test]
     fn a_directory_is_private_and_is_removed_on_drop() {
         let directory =
-            Directory::create(&mut Entropy::from_seed(7), RuntimeChoice::Docker).unwrap();
+            ClusterDirectory::create(&mut Entropy::from_seed(7), RuntimeChoice::Docker).unwrap();
         let path = directory.path().to_owned();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
@@ -233,24 +242,26 @@ mod tests {
     fn only_an_unlocked_directory_is_an_orphan() {
         let parent = tempfile::tempdir().unwrap();
         let path_of = |name: &str| parent.path().join(name);
-        let in_use = Directory::create_and_lock(&path_of("kagero-00000001"), 0o700)
-            .unwrap()
-            .unwrap();
-        let killed = Directory::create_and_lock(&path_of("kagero-00000002"), 0o700)
-            .unwrap()
-            .unwrap();
-        drop(killed);
+        let lock_of_running_cluster =
+            ClusterDirectory::create_and_lock(&path_of("kagero-00000001"), 0o700)
+                .unwrap()
+                .unwrap();
+        let lock_of_killed_cluster =
+            ClusterDirectory::create_and_lock(&path_of("kagero-00000002"), 0o700)
+                .unwrap()
+                .unwrap();
+        drop(lock_of_killed_cluster);
         // Neither is an orphan: the first directory is still being created, and the second has a name of another form.
         fs::create_dir(path_of("kagero-00000003")).unwrap();
         fs::create_dir(path_of("kagero-notes")).unwrap();
-        let found = lock_orphans(parent.path());
-        let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
+        let orphans = lock_orphans(parent.path());
+        let paths: Vec<_> = orphans.iter().map(|(path, _)| path.clone()).collect();
         assert_eq!(paths, [path_of("kagero-00000002")]);
         assert!(
             lock_orphans(parent.path()).is_empty(),
             "a locked orphan should be skipped"
         );
-        drop((in_use, found));
+        drop((lock_of_running_cluster, orphans));
         assert_eq!(lock_orphans(parent.path()).len(), 2);
     }
 
@@ -260,27 +271,32 @@ mod tests {
         let path_of = |name: &str| parent.path().join(name);
         let create_orphan = |name: &str| {
             drop(
-                Directory::create_and_lock(&path_of(name), 0o700)
+                ClusterDirectory::create_and_lock(&path_of(name), 0o700)
                     .unwrap()
                     .unwrap(),
             );
         };
-        let without_lock_file = |name: &str| {
+        // Returns the path of the missing lock file.
+        let create_orphan_without_lock_file = |name: &str| {
             create_orphan(name);
-            fs::remove_file(path_of(name).join(LOCK)).unwrap();
-            path_of(name).join(LOCK)
+            fs::remove_file(path_of(name).join(LOCK_FILE)).unwrap();
+            path_of(name).join(LOCK_FILE)
         };
         create_orphan("kagero-00000001");
         // Three suspicious cases: the lock file is a link, the lock file is a FIFO, and all users may write to the directory.
-        let other_lock = path_of("kagero-00000001").join(LOCK);
-        std::os::unix::fs::symlink(other_lock, without_lock_file("kagero-00000002")).unwrap();
-        let pipe = without_lock_file("kagero-00000003");
+        let other_lock = path_of("kagero-00000001").join(LOCK_FILE);
+        std::os::unix::fs::symlink(
+            other_lock,
+            create_orphan_without_lock_file("kagero-00000002"),
+        )
+        .unwrap();
+        let pipe = create_orphan_without_lock_file("kagero-00000003");
         rustix::fs::mknodat(rustix::fs::CWD, pipe, FileType::Fifo, Mode::RUSR, 0).unwrap();
         create_orphan("kagero-00000004");
         let world_writable = fs::Permissions::from_mode(0o777);
         fs::set_permissions(path_of("kagero-00000004"), world_writable).unwrap();
-        let found = lock_orphans(parent.path());
-        let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
+        let orphans = lock_orphans(parent.path());
+        let paths: Vec<_> = orphans.iter().map(|(path, _)| path.clone()).collect();
         assert_eq!(paths, [path_of("kagero-00000001")]);
     }
 
@@ -293,16 +309,16 @@ mod tests {
         let path_of = |name: &str| parent.path().join(name);
         for name in ["kagero-00000001", "kagero-00000002", "kagero-00000003"] {
             drop(
-                Directory::create_and_lock(&path_of(name), 0o700)
+                ClusterDirectory::create_and_lock(&path_of(name), 0o700)
                     .unwrap()
                     .unwrap(),
             );
         }
         let chown_to_nobody = |path| std::os::unix::fs::chown(path, Some(65_534), None).unwrap();
         chown_to_nobody(path_of("kagero-00000002"));
-        chown_to_nobody(path_of("kagero-00000003").join(LOCK));
-        let found = lock_orphans(parent.path());
-        let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
+        chown_to_nobody(path_of("kagero-00000003").join(LOCK_FILE));
+        let orphans = lock_orphans(parent.path());
+        let paths: Vec<_> = orphans.iter().map(|(path, _)| path.clone()).collect();
         assert_eq!(paths, [path_of("kagero-00000001")]);
     }
 
@@ -310,9 +326,11 @@ mod tests {
     fn the_lock_of_a_removed_directory_cannot_be_held() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("kagero-00000001");
-        let lock = Directory::create_and_lock(&path, 0o700).unwrap().unwrap();
+        let lock = ClusterDirectory::create_and_lock(&path, 0o700)
+            .unwrap()
+            .unwrap();
         drop(lock);
-        let lock = File::open(path.join(LOCK)).unwrap();
+        let lock = File::open(path.join(LOCK_FILE)).unwrap();
         fs::remove_dir_all(&path).unwrap();
         assert!(!try_lock_file(&lock).unwrap());
     }

@@ -27,7 +27,7 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// The machine's capacity, or the lowest limit of the cgroups that contain this process.
+    /// Reads the machine's capacity. If a cgroup that contains this process has a lower limit, that limit is used.
     pub fn read() -> anyhow::Result<Self> {
         let processors = std::thread::available_parallelism().context("counting processors")?;
         let total = machine::memory_total_bytes().context("reading the machine's memory")?;
@@ -43,7 +43,7 @@ impl Capacity {
 
     fn apply_cgroup_limits(&mut self, cgroup: &Path) {
         let read = |file: &str| fs::read_to_string(cgroup.join(file)).unwrap_or_default();
-        if let Some(millis) = cpu_limit(&read("cpu.max")) {
+        if let Some(millis) = parse_cpu_limit(&read("cpu.max")) {
             self.cpu_millis = self.cpu_millis.min(millis);
         }
         if let Ok(bytes) = read("memory.max").trim().parse() {
@@ -58,8 +58,8 @@ pub fn process_memory_bytes(memory: u64) -> u64 {
     limits.into_iter().flatten().fold(memory, u64::min)
 }
 
-/// Raises this process's limit of open files. Shells and service managers set the limit to 1,024, for the sake of
-/// programs that use `select`. A node needs more, because each watch is a connection.
+/// Raises this process's limit of open files. Shells and service managers set the limit to 1,024, because the system
+/// call `select` cannot handle more. A node needs more, because each watch is a connection.
 pub fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
     let target = limit
@@ -81,18 +81,20 @@ pub fn raise_open_files_limit() {
 /// This process's cgroup (v2) and all its parents.
 fn own_cgroups(root: &Path) -> Vec<PathBuf> {
     let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let own = membership
+    // The line for cgroup v2 has the form `0::/path`.
+    let own_cgroup = membership
         .lines()
         .find_map(|line| line.strip_prefix("0::/"));
-    let own = own.map(|path| root.join(path)).unwrap_or_default();
-    let cgroups = own
+    let own_cgroup = own_cgroup.map(|path| root.join(path)).unwrap_or_default();
+    let cgroups = own_cgroup
         .ancestors()
         .take_while(|ancestor| ancestor.starts_with(root));
     cgroups.map(Path::to_owned).collect()
 }
 
-/// Parses `cpu.max`: "quota period" in microseconds, or "max period".
-fn cpu_limit(text: &str) -> Option<u64> {
+/// Parses `cpu.max` into millicores. The file has a quota and a period in microseconds. Returns `None` if the quota is
+/// `max`, which means no limit.
+fn parse_cpu_limit(text: &str) -> Option<u64> {
     let (quota, period) = text.trim().split_once(' ')?;
     let (quota, period): (u64, u64) = (quota.parse().ok()?, period.parse().ok()?);
     quota.saturating_mul(1_000).checked_div(period)
@@ -131,14 +133,14 @@ pub fn boot_id() -> String {
 
 /// The resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Resident memory, bytes.
+pub struct ProcessUsage {
+    /// Resident memory, in bytes.
     pub resident_bytes: u64,
-    /// Bytes written to disks since it started ([`machine::disk_written_bytes`] says what counts).
+    /// Bytes written to disks since the process started. See [`machine::disk_written_bytes`] for which writes count.
     pub disk_written_bytes: u64,
 }
 
-impl Usage {
+impl ProcessUsage {
     /// The usage of a process; `None` if it has ended or belongs to another user.
     pub fn of(pid: u32) -> Option<Self> {
         let process = Process::new(pid.try_into().ok()?).ok()?;
@@ -154,7 +156,7 @@ impl Usage {
 }
 
 /// Parses a CPU quantity (`2`, `1.5` or `500m`) into millicores.
-pub fn cpu_millis(text: &str) -> Result<u64, String> {
+pub fn parse_cpu_millis(text: &str) -> Result<u64, String> {
     let invalid = || format!("`{text}` is not a CPU quantity: expected e.g. 2, 1.5 or 500m");
     if let Some(millis) = text.strip_suffix('m') {
         return millis.parse().map_err(|_| invalid());
@@ -164,6 +166,7 @@ pub fn cpu_millis(text: &str) -> Result<u64, String> {
         return Err(invalid());
     }
     let whole: u64 = whole.parse().map_err(|_| invalid())?;
+    // Padding the fraction to three digits gives thousandths: `.5` becomes 500.
     let fraction: u64 = format!("{fraction:0<3}").parse().map_err(|_| invalid())?;
     let millis = whole
         .checked_mul(1_000)
@@ -172,7 +175,7 @@ pub fn cpu_millis(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a memory quantity: bytes, or a number with the suffix `Ki`, `Mi`, `Gi`, `Ti`, `k`, `M`, `G` or `T`.
-pub fn memory_bytes(text: &str) -> Result<u64, String> {
+pub fn parse_memory_bytes(text: &str) -> Result<u64, String> {
     const SUFFIXES: [(&str, u64); 8] = [
         ("Ki", 1 << 10),
         ("Mi", 1 << 20),
@@ -183,10 +186,10 @@ pub fn memory_bytes(text: &str) -> Result<u64, String> {
         ("G", 1_000_000_000),
         ("T", 1_000_000_000_000),
     ];
-    let scaled = SUFFIXES
+    let number_and_unit = SUFFIXES
         .iter()
         .find_map(|(suffix, unit)| Some((text.strip_suffix(suffix)?, *unit)));
-    let (number, unit) = scaled.unwrap_or((text, 1));
+    let (number, unit) = number_and_unit.unwrap_or((text, 1));
     let number: Option<u64> = number.parse().ok();
     number
         .and_then(|number| number.checked_mul(unit))
@@ -229,9 +232,9 @@ mod tests {
 
     #[test]
     fn this_process_uses_memory() {
-        let usage = Usage::of(std::process::id()).unwrap();
+        let usage = ProcessUsage::of(std::process::id()).unwrap();
         assert!(usage.resident_bytes > 1 << 16);
-        assert_eq!(Usage::of(u32::MAX), None);
+        assert_eq!(ProcessUsage::of(u32::MAX), None);
     }
 
     #[test]
@@ -245,12 +248,12 @@ mod tests {
 
     #[test]
     fn cpu_and_memory_quantities_are_parsed_or_refused() {
-        assert_eq!(cpu_millis("2"), Ok(2_000));
-        assert_eq!(cpu_millis("1.25"), Ok(1_250));
-        assert_eq!(cpu_millis("500m"), Ok(500));
-        assert_eq!(memory_bytes("0"), Ok(0));
-        assert_eq!(memory_bytes("256Mi"), Ok(256 << 20));
-        assert_eq!(memory_bytes("1G"), Ok(1_000_000_000));
+        assert_eq!(parse_cpu_millis("2"), Ok(2_000));
+        assert_eq!(parse_cpu_millis("1.25"), Ok(1_250));
+        assert_eq!(parse_cpu_millis("500m"), Ok(500));
+        assert_eq!(parse_memory_bytes("0"), Ok(0));
+        assert_eq!(parse_memory_bytes("256Mi"), Ok(256 << 20));
+        assert_eq!(parse_memory_bytes("1G"), Ok(1_000_000_000));
         for bad in [
             "",
             "m",
@@ -260,10 +263,10 @@ mod tests {
             "1.+5",
             "99999999999999999999",
         ] {
-            assert!(cpu_millis(bad).is_err(), "{bad}");
+            assert!(parse_cpu_millis(bad).is_err(), "{bad}");
         }
         for bad in ["", "Mi", "1.5Gi", "1Xi", "99999999999999Gi"] {
-            assert!(memory_bytes(bad).is_err(), "{bad}");
+            assert!(parse_memory_bytes(bad).is_err(), "{bad}");
         }
     }
 }

@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use crate::actors::leader::manifests::Manifest;
 
-/// The maximum total size of all files. It is small because each object becomes an entry of the Raft log.
-const BYTES_MAX: u64 = 16 << 20;
+/// The maximum total size of all files. The limit is low because each object becomes an entry of the Raft log.
+const TOTAL_BYTES_MAX: u64 = 16 << 20;
 
-/// The objects of all files, in the order of the files' names.
+/// Reads the objects of all files in `directory`, in the order of the files' names.
 pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
     let path_text = directory.display();
     let entries = fs::read_dir(directory).with_context(|| format!("--manifests {path_text}"))?;
@@ -30,12 +30,12 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
         }
     }
     files.sort();
-    let (mut manifests, mut bytes) = (Vec::new(), 0);
+    let (mut manifests, mut total_bytes) = (Vec::new(), 0);
     for path in files {
         let flag_and_path = || format!("--manifests {}", path.display());
-        bytes += path.metadata().with_context(flag_and_path)?.len();
-        if bytes > BYTES_MAX {
-            bail!("--manifests {path_text}: more than {BYTES_MAX} bytes in all");
+        total_bytes += path.metadata().with_context(flag_and_path)?.len();
+        if total_bytes > TOTAL_BYTES_MAX {
+            bail!("--manifests {path_text}: more than {TOTAL_BYTES_MAX} bytes in all");
         }
         let text = fs::read_to_string(&path).with_context(flag_and_path)?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -45,11 +45,11 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
 }
 
 /// Parses the objects of one file. An object of kind `List` is replaced by its items.
-fn parse(file: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
+fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     let documents = serde_yaml_ng::Deserializer::from_str(text);
     for (index, document) in documents.enumerate() {
-        let location = format!("{file}, document {}", index + 1);
+        let location = format!("{file_name}, document {}", index + 1);
         let document_label = || format!("document {}", index + 1);
         let value = Value::deserialize(document).with_context(document_label)?;
         let objects = match (&value["kind"], &value["items"]) {
@@ -69,20 +69,24 @@ fn parse(file: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
 mod tests {
     use super::*;
 
+    /// Writes `files` (name and content) to a directory and reads it. Returns the location of each manifest.
     fn read_files(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in files {
             fs::write(folder.path().join(name), text).unwrap();
         }
-        let read = read(folder.path()).map_err(|error| format!("{error:#}"))?;
-        Ok(read.into_iter().map(|manifest| manifest.place).collect())
+        let manifests = read(folder.path()).map_err(|error| format!("{error:#}"))?;
+        Ok(manifests
+            .into_iter()
+            .map(|manifest| manifest.place)
+            .collect())
     }
 
-    const NAMESPACE: &str = "apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n";
+    const NAMESPACE_YAML: &str = "apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n";
 
     #[test]
     fn manifests_are_ordered_by_file_name_then_by_document() {
-        let two_objects = format!("---\n{NAMESPACE}---\n# nothing\n---\n{NAMESPACE}");
+        let two_objects = format!("---\n{NAMESPACE_YAML}---\n# nothing\n---\n{NAMESPACE_YAML}");
         let list = r#"{"apiVersion":"v1","kind":"List","items":[
             {"apiVersion":"v1","kind":"Namespace","metadata":{"name":"b"}},
             {"apiVersion":"v1","kind":"Secret","metadata":{"name":"c"}}]}"#;
@@ -104,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_error_for_an_invalid_manifest_names_its_file_and_document() {
-        let as_second = |text: &str| format!("{NAMESPACE}---\n{text}");
+        let as_second_document = |text: &str| format!("{NAMESPACE_YAML}---\n{text}");
         for (text, reason) in [
             ("a: [", "document 2"),
             ("kind: Pod\nmetadata: {name: a}\n", "apiVersion is missing"),
@@ -115,12 +119,12 @@ mod tests {
                 "Gadget of example.com/v1 is not served",
             ),
         ] {
-            let error = read_files(&[("web.yaml", &as_second(text))]).unwrap_err();
+            let error = read_files(&[("web.yaml", &as_second_document(text))]).unwrap_err();
             for part in ["--manifests", "web.yaml", "document 2", reason] {
                 assert!(error.contains(part), "{part} is missing in: {error}");
             }
         }
-        let missing = format!("{:#}", read(Path::new("/nowhere")).unwrap_err());
-        assert!(missing.contains("--manifests /nowhere"), "{missing}");
+        let error = format!("{:#}", read(Path::new("/nowhere")).unwrap_err());
+        assert!(error.contains("--manifests /nowhere"), "{error}");
     }
 }

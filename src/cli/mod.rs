@@ -2,7 +2,8 @@
 //! commands.
 //!
 //! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
-//! requests to a node like any other client. `secret`, `kubeconfig`, `token` and `image` contact no node.
+//! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `secret rotate`)
+//! contact no node.
 
 pub mod access;
 mod addresses;
@@ -143,7 +144,7 @@ pub enum Command {
     },
 }
 
-/// `kagero secret …`
+/// The subcommands of `kagero secret`.
 #[derive(Debug, Subcommand)]
 pub enum SecretCommand {
     /// Replace the secret of a running cluster without restarts
@@ -151,7 +152,7 @@ pub enum SecretCommand {
     Rotate(rotate::RotateArgs),
 }
 
-/// `--runtime`.
+/// Values of `--runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RuntimeChoice {
     /// `kagero` if supported, otherwise `docker`; only `dev` and `demo` fall back to `process`
@@ -190,7 +191,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             }
         },
         Command::Secret { command: None } => {
-            issue::secret();
+            issue::print_new_secret();
             ExitCode::SUCCESS
         }
         Command::Secret {
@@ -225,18 +226,19 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// A thread for blocking calls ends after this time without work, which frees the memory that the allocator keeps for
+/// A thread for blocking calls ends after it was idle for this long. That frees the memory that the allocator keeps for
 /// the thread. Tokio's default of 10 s is too long: the node's periodic checks would use each idle thread in turn, so
 /// the threads that were started during a peak of load would never end.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
 /// Runs a command inside an actix system. Prints the error if the command fails.
 ///
-/// The command is spawned as a separate task, because the future in `block_on` is polled whenever any task is woken.
+/// The command is spawned as a separate task, which is polled only when it is woken itself. A future that is passed
+/// directly to `block_on` would be polled whenever any task is woken.
 fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> ExitCode {
     let command = async {
-        let joined = actix_rt::spawn(command).await;
-        joined.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
+        let join_result = actix_rt::spawn(command).await;
+        join_result.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     };
     let system = actix_rt::System::with_tokio_rt(|| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -245,7 +247,7 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
             .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE);
         runtime
             .build()
-            .expect("the system lets a process have an event loop")
+            .expect("creating the tokio runtime should succeed")
     });
     timers::align();
     exit_code(system.block_on(command))
@@ -270,7 +272,7 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     }
 }
 
-/// Prints a line for people on standard error. Unlike `eprintln!`, does not panic if the pipe is closed.
+/// Prints a message for the user on standard error. Unlike `eprintln!`, does not panic if the pipe is closed.
 fn print_stderr(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
@@ -282,7 +284,7 @@ fn print(result: impl Display) {
 }
 
 /// The value of `--runtime` for a runtime.
-fn runtime_flag(runtime: RuntimeChoice) -> String {
+fn runtime_name(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
     value
         .expect("every runtime has a name")
@@ -291,24 +293,24 @@ fn runtime_flag(runtime: RuntimeChoice) -> String {
 }
 
 /// Whether standard error is a terminal that may show colours: <https://no-color.org>.
-fn use_colour() -> bool {
+fn should_use_colour() -> bool {
     let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     std::io::stderr().is_terminal() && !is_disabled
 }
 
-/// Checks the form `host:port`, which all address flags have.
-fn address(text: &str) -> Result<String, String> {
-    let expected = "expected HOST:PORT, e.g. 127.0.0.1:7443, [::1]:7443 or n1.example:7443";
-    let (host, port) = text.rsplit_once(':').ok_or(expected)?;
-    let bracketed = host
+/// Checks that the value of an address flag has the form `host:port`.
+fn parse_address(text: &str) -> Result<String, String> {
+    let hint = "expected HOST:PORT, e.g. 127.0.0.1:7443, [::1]:7443 or n1.example:7443";
+    let (host, port) = text.rsplit_once(':').ok_or(hint)?;
+    let ipv6_text = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'));
-    let is_host = bracketed.map_or_else(
+    let is_valid_host = ipv6_text.map_or_else(
         || !host.is_empty() && kagero_ingress::has_only_host_characters(host),
         |ip| ip.parse::<Ipv6Addr>().is_ok(),
     );
-    if !is_host {
-        return Err(expected.into());
+    if !is_valid_host {
+        return Err(hint.into());
     }
     let port: Result<u16, _> = port.parse();
     port.map(|_| text.to_owned()).map_err(|_| {
@@ -331,7 +333,7 @@ mod tests {
     #[test]
     fn addresses_need_host_and_port() {
         for good in ["127.0.0.1:0", "[::1]:7443", "n1.example:65535"] {
-            assert_eq!(address(good).as_deref(), Ok(good));
+            assert_eq!(parse_address(good).as_deref(), Ok(good));
         }
         for bad in [
             "7443",
@@ -346,7 +348,7 @@ mod tests {
             "[]:1",
             "http://n1:1",
         ] {
-            assert!(address(bad).is_err(), "{bad}");
+            assert!(parse_address(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! [`News`]: finds the events that a user of `kagero dev` should see: a new leader, a lost quorum, a new cluster.
+//! [`ChangeReporter`]: finds the events that a user of `kagero dev` should see: a new leader, a lost quorum or a new
+//! cluster.
 //!
-//! `News` does no I/O: it takes the statuses that the nodes report, and returns a line to print. An election that is
-//! still going on is not reported.
+//! `ChangeReporter` does no I/O. It takes the statuses that the nodes report, and returns a line to print. An election
+//! that is still going on is not reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,41 +15,41 @@ use crate::actors::protocol::messages::ClusterStatus;
 /// enough for a killed process to be restarted.
 pub const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The last known state of the cluster.
+/// Compares each polled status with the last known state of the cluster.
 #[derive(Debug)]
-pub struct News {
-    cluster: String,
+pub struct ChangeReporter {
+    cluster_id: String,
     leader: String,
     term: u64,
     leader_seen_at: Instant,
     /// Whether the loss of the quorum has been reported to the user.
     is_loss_reported: bool,
     /// The incarnation of each member, by name. An incarnation is the id of one run of a node's process.
-    members: BTreeMap<String, String>,
+    incarnations: BTreeMap<String, String>,
     /// The names of nodes whose process has ended, each with the incarnation of that process. A node counts as lost
     /// until a new incarnation replaces the old one in the cluster.
     exited_nodes: BTreeMap<String, String>,
 }
 
-impl News {
+impl ChangeReporter {
     /// Starts with the state of a cluster that has formed.
     pub fn new(status: &ClusterStatus, now: Instant) -> Self {
         let members = status.members.iter();
-        let members = members.map(|member| (member.name.clone(), member.incarnation.clone()));
+        let incarnations = members.map(|member| (member.name.clone(), member.incarnation.clone()));
         Self {
-            cluster: status.cluster_id.clone(),
+            cluster_id: status.cluster_id.clone(),
             leader: status.leader.clone(),
             term: status.term,
             leader_seen_at: now,
             is_loss_reported: false,
-            members: members.collect(),
+            incarnations: incarnations.collect(),
             exited_nodes: BTreeMap::new(),
         }
     }
 
     /// Called when a node's process has ended.
     pub fn on_exit(&mut self, node: &str) {
-        let incarnation = self.members.get(node).cloned().unwrap_or_default();
+        let incarnation = self.incarnations.get(node).cloned().unwrap_or_default();
         self.exited_nodes.insert(node.to_owned(), incarnation);
     }
 
@@ -61,24 +62,24 @@ impl News {
         now: Instant,
     ) -> Option<String> {
         let Some(status) = self.newest_status(statuses) else {
-            let is_due = !self.is_loss_reported
+            let should_report = !self.is_loss_reported
                 && now.duration_since(self.leader_seen_at) >= NO_LEADER_TIMEOUT;
-            return is_due.then(|| {
+            return should_report.then(|| {
                 self.is_loss_reported = true;
                 self.quorum_loss_line(nodes)
             });
         };
-        let is_new_cluster = status.cluster_id != self.cluster;
-        let leader = format!("{} leads (term {})", status.leader, status.term);
+        let is_new_cluster = status.cluster_id != self.cluster_id;
+        let leader_line = format!("{} leads (term {})", status.leader, status.term);
         let line = if is_new_cluster {
             Some(format!(
-                "a new cluster has formed, {}, and it is empty: no node of the previous cluster is left; {leader}",
+                "a new cluster has formed, {}, and it is empty: no node of the previous cluster is left; {leader_line}",
                 status.cluster_id
             ))
         } else if self.is_loss_reported {
-            Some(format!("the quorum is back: {leader}"))
+            Some(format!("the quorum is back: {leader_line}"))
         } else {
-            (status.leader != self.leader || status.term != self.term).then_some(leader)
+            (status.leader != self.leader || status.term != self.term).then_some(leader_line)
         };
         let exited_nodes = std::mem::take(&mut self.exited_nodes);
         *self = Self::new(status, now);
@@ -94,24 +95,25 @@ impl News {
         line
     }
 
-    /// The status with the highest term. If a second cluster has formed, statuses of the known cluster are preferred.
+    /// The status with the highest term. If a second cluster has formed, the statuses of the cluster with
+    /// `self.cluster_id` are preferred.
     fn newest_status<'a>(&self, statuses: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
-        let is_known_cluster = |status: &&ClusterStatus| status.cluster_id == self.cluster;
+        let is_known_cluster = |status: &&ClusterStatus| status.cluster_id == self.cluster_id;
         statuses
             .iter()
             .max_by_key(|status| (is_known_cluster(status), status.term))
     }
 
     fn quorum_loss_line(&self, nodes: &[(String, String)]) -> String {
-        let alive = nodes
+        let running_node = nodes
             .iter()
             .find(|(name, _)| !self.exited_nodes.contains_key(name));
-        let dead: Vec<_> = self.exited_nodes.keys().map(String::as_str).collect();
-        match alive {
-            Some((_, api)) if !dead.is_empty() => format!(
+        let exited_names: Vec<_> = self.exited_nodes.keys().map(String::as_str).collect();
+        match running_node {
+            Some((_, api)) if !exited_names.is_empty() => format!(
                 "no quorum: pods keep running, but nothing can be changed. The state on {} is lost; to continue with the other nodes: kagero recover --api {api} --dead {}",
-                dead.join(" and "),
-                dead.join(",")
+                exited_names.join(" and "),
+                exited_names.join(",")
             ),
             _ => {
                 "no quorum: nothing can be changed until a majority of the nodes answers".to_owned()
@@ -125,9 +127,9 @@ mod tests {
     use super::*;
     use crate::actors::protocol::messages::MemberStatus;
 
-    fn status(cluster: &str, leader: &str, term: u64) -> ClusterStatus {
+    fn status(cluster_id: &str, leader: &str, term: u64) -> ClusterStatus {
         ClusterStatus {
-            cluster_id: cluster.into(),
+            cluster_id: cluster_id.into(),
             epoch: 1,
             term,
             leader: leader.into(),
@@ -163,28 +165,34 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_is_reported_once() {
         let now = Instant::now();
-        let mut news = News::new(&status("c", "n1", 1), now);
-        assert_eq!(news.on_poll(&nodes(), &[status("c", "n1", 1)], now), None);
+        let mut reporter = ChangeReporter::new(&status("c", "n1", 1), now);
+        assert_eq!(
+            reporter.on_poll(&nodes(), &[status("c", "n1", 1)], now),
+            None
+        );
         let old_and_new = [status("c", "n2", 2), status("c", "n1", 1)];
-        let reported = news.on_poll(&nodes(), &old_and_new, now);
+        let reported = reporter.on_poll(&nodes(), &old_and_new, now);
         assert_eq!(reported.as_deref(), Some("n2 leads (term 2)"));
-        assert_eq!(news.on_poll(&nodes(), &old_and_new, now), None);
+        assert_eq!(reporter.on_poll(&nodes(), &old_and_new, now), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_lost_quorum_is_reported_once_with_advice() {
         let started_at = Instant::now();
-        let mut news = News::new(&status("c", "n1", 1), started_at);
-        news.on_exit("n2");
+        let mut reporter = ChangeReporter::new(&status("c", "n1", 1), started_at);
+        reporter.on_exit("n2");
         let status_with_n2 = [status("c", "n1", 1)];
-        assert_eq!(news.on_poll(&nodes(), &status_with_n2, started_at), None);
-        news.on_exit("n3");
         assert_eq!(
-            news.on_poll(&nodes(), &[], started_at),
+            reporter.on_poll(&nodes(), &status_with_n2, started_at),
+            None
+        );
+        reporter.on_exit("n3");
+        assert_eq!(
+            reporter.on_poll(&nodes(), &[], started_at),
             None,
             "an election should not be reported"
         );
-        let reported = news
+        let reported = reporter
             .on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT)
             .unwrap();
         let command = "kagero recover --api 127.0.0.1:1 --dead n2,n3";
@@ -193,16 +201,16 @@ mod tests {
             "{reported}"
         );
         assert_eq!(
-            news.on_poll(&nodes(), &[], started_at + 2 * NO_LEADER_TIMEOUT),
+            reporter.on_poll(&nodes(), &[], started_at + 2 * NO_LEADER_TIMEOUT),
             None
         );
-        let back = news.on_poll(
+        let after_recovery = reporter.on_poll(
             &nodes(),
             &[status("c", "n1", 3)],
             started_at + 2 * NO_LEADER_TIMEOUT,
         );
         assert_eq!(
-            back.as_deref(),
+            after_recovery.as_deref(),
             Some("the quorum is back: n1 leads (term 3)")
         );
     }
@@ -210,13 +218,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn replaced_node_is_not_reported_as_lost() {
         let started_at = Instant::now();
-        let mut news = News::new(&status("c", "n1", 1), started_at);
-        news.on_exit("n2");
-        let mut restarted = status("c", "n1", 1);
-        restarted.members[1].incarnation = "i4".into();
-        assert_eq!(news.on_poll(&nodes(), &[restarted], started_at), None);
-        news.on_exit("n3");
-        let reported = news
+        let mut reporter = ChangeReporter::new(&status("c", "n1", 1), started_at);
+        reporter.on_exit("n2");
+        let mut status_after_restart = status("c", "n1", 1);
+        status_after_restart.members[1].incarnation = "i4".into();
+        assert_eq!(
+            reporter.on_poll(&nodes(), &[status_after_restart], started_at),
+            None
+        );
+        reporter.on_exit("n3");
+        let reported = reporter
             .on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT)
             .unwrap();
         assert!(reported.ends_with("--dead n3"), "{reported}");
@@ -225,8 +236,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_cluster_is_reported() {
         let now = Instant::now();
-        let mut news = News::new(&status("c", "n1", 7), now);
-        let reported = news
+        let mut reporter = ChangeReporter::new(&status("c", "n1", 7), now);
+        let reported = reporter
             .on_poll(&nodes(), &[status("d", "n3", 1)], now)
             .unwrap();
         assert!(

@@ -5,7 +5,7 @@ use comfy_table::{Table, presets};
 
 /// The output format, `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum OutputFormat {
     /// Human-readable table
     Table,
     /// Machine-readable JSON

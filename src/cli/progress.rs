@@ -13,7 +13,8 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of a command.
 pub struct Progress {
-    live: Option<ProgressBar>,
+    /// `None` if plain lines are printed instead.
+    live_line: Option<ProgressBar>,
     /// The plain line that was printed last. It is kept so that the same line is not printed twice in a row.
     last_line: RefCell<String>,
     /// What the command waits for; "" if unknown.
@@ -24,75 +25,75 @@ impl Progress {
     /// Uses a live line if standard error is a terminal and NO_COLOR is not set.
     pub fn new() -> Self {
         Self {
-            live: super::use_colour().then(live_line),
+            live_line: super::should_use_colour().then(new_live_line),
             last_line: RefCell::default(),
             wait_reason: RefCell::default(),
         }
     }
 
     /// Shows a new step.
-    pub fn step(&self, what: &str) {
-        match &self.live {
+    pub fn start_step(&self, text: &str) {
+        match &self.live_line {
             Some(line) => {
                 line.set_length(0);
-                line.set_message(what.to_owned());
+                line.set_message(text.to_owned());
             }
-            None => self.print_line(what),
+            None => self.print_line(text),
         }
     }
 
     /// Shows how much of a step is done. Plain lines are printed only at 25, 50, 75 and 100 percent.
-    pub fn count(&self, what: &str, done: usize, total: usize) {
-        if let Some(line) = &self.live {
+    pub fn show_count(&self, text: &str, done: usize, total: usize) {
+        if let Some(line) = &self.live_line {
             let reason = self.wait_reason.borrow();
             let gap = if reason.is_empty() { "" } else { "  " };
             let bar = bar(done, total);
-            return line.set_message(format!("{what} {bar} {done}/{total}{gap}{reason}"));
+            return line.set_message(format!("{text} {bar} {done}/{total}{gap}{reason}"));
         }
-        let quarter = done * 4 / total.max(1);
-        if quarter > 0 {
-            self.print_line(&format!("{what}: {}/{total}", total * quarter / 4));
+        let quarters_done = done * 4 / total.max(1);
+        if quarters_done > 0 {
+            self.print_line(&format!("{text}: {}/{total}", total * quarters_done / 4));
         }
     }
 
-    /// Shows what the command waits for. A live line shows the reason after the next call of [`Self::count`]. Without a
-    /// live line, the reason is printed whenever it changes.
+    /// Shows what the command waits for. A live line shows the reason after the next call of [`Self::show_count`].
+    /// Without a live line, the reason is printed whenever it changes.
     pub fn set_wait_reason(&self, reason: Option<&str>) {
         let reason = reason.unwrap_or_default();
         if *self.wait_reason.borrow() == reason {
             return;
         }
         reason.clone_into(&mut self.wait_reason.borrow_mut());
-        if self.live.is_none() && !reason.is_empty() {
+        if self.live_line.is_none() && !reason.is_empty() {
             super::print_stderr(format_args!("waiting: {reason}"));
         }
     }
 
     /// Shows a result that stays on the screen.
-    pub fn done(&self, what: &str) {
+    pub fn show_result(&self, text: &str) {
         self.set_wait_reason(None);
-        match &self.live {
-            Some(line) => line.println(format!("✓ {what}")),
-            None => self.print_line(what),
+        match &self.live_line {
+            Some(line) => line.println(format!("✓ {text}")),
+            None => self.print_line(text),
         }
     }
 
     /// Removes the live line.
     pub fn finish(&self) {
-        if let Some(line) = &self.live {
+        if let Some(line) = &self.live_line {
             line.finish_and_clear();
         }
     }
 
-    fn print_line(&self, what: &str) {
-        if *self.last_line.borrow() != what {
-            super::print_stderr(what);
-            what.clone_into(&mut self.last_line.borrow_mut());
+    fn print_line(&self, text: &str) {
+        if *self.last_line.borrow() != text {
+            super::print_stderr(text);
+            text.clone_into(&mut self.last_line.borrow_mut());
         }
     }
 }
 
-fn live_line() -> ProgressBar {
+fn new_live_line() -> ProgressBar {
     let line = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{spinner:.cyan} {msg} {elapsed:.dim}");
     line.set_style(style.expect("the template names known fields"));
@@ -115,9 +116,9 @@ fn bar(done: usize, total: usize) -> String {
 mod tests {
     use super::*;
 
-    fn plain() -> Progress {
+    fn plain_progress() -> Progress {
         Progress {
-            live: None,
+            live_line: None,
             last_line: RefCell::default(),
             wait_reason: RefCell::default(),
         }
@@ -132,10 +133,10 @@ mod tests {
 
     #[test]
     fn plain_lines_are_printed_after_each_quarter() {
-        let progress = plain();
+        let progress = plain_progress();
         let mut lines = Vec::new();
         for done in 0..=30 {
-            progress.count("pods", done, 30);
+            progress.show_count("pods", done, 30);
             let last_line = progress.last_line.borrow().clone();
             if lines.last() != Some(&last_line) {
                 lines.push(last_line);

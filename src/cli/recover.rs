@@ -1,8 +1,8 @@
 //! `kagero recover`: starts a new epoch after a cluster has permanently lost a majority of its voters.
 //!
 //! An epoch is a period of the cluster's life; a recovery ends one epoch and begins the next. The command shows the
-//! plan, asks for confirmation, and sends the request to a node that survived. That node refuses if a missing member
-//! is not proven dead. No flag overrides the refusal.
+//! plan, asks for confirmation, and sends the request to a node that survived. That node refuses the request unless
+//! each missing member is proven to be dead. No flag overrides the refusal.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::EXIT_USAGE;
 use super::access::Access;
 use super::client::Client;
-use super::output::Output;
+use super::output::OutputFormat;
 use super::secret_source::SecretSource;
 use super::status;
 use crate::actors::protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
@@ -35,20 +35,20 @@ Exit codes: 0 recovered (--dry-run: it could be), 1 refused, declined or failed,
 
 /// The API path to which recovery requests are sent.
 pub const PATH: &str = "/kagero/v1/recovery";
-/// Timeout of a request. The node waits some seconds for members that do not answer, and may also wait for the object
-/// store. `actors/recovery.rs` has the sum of these times.
+/// Timeout of a request. It is long because the node waits some seconds for members that do not answer, and may also
+/// wait for the object store (see the timeouts in `actors/recovery.rs`).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cluster may take to serve requests again. The node whose log was chosen becomes the leader at once,
 /// but the node that this command talks to must first find the new leader.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delay between two checks.
+/// Delay between two checks whether the node serves the new epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
     /// API address of a surviving node
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::parse_address)]
     pub api: String,
     /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
@@ -64,11 +64,11 @@ pub struct RecoverArgs {
     pub dry_run: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    pub output: Output,
+    pub output: OutputFormat,
 }
 
 impl RecoverArgs {
-    /// Shows the plan, asks, and recovers.
+    /// Shows the plan, asks for confirmation, and recovers the cluster.
     pub(super) fn execute(self) -> ExitCode {
         let should_confirm = !self.yes && !self.dry_run;
         if should_confirm && !std::io::stdin().is_terminal() {
@@ -81,24 +81,24 @@ impl RecoverArgs {
     }
 
     async fn recover(self) -> anyhow::Result<()> {
-        let access = Access::to(&self.api, self.secret.as_ref()).await?;
-        let client = access.client()?.with_deadline(REQUEST_TIMEOUT);
+        let access = Access::for_address(&self.api, self.secret.as_ref()).await?;
+        let client = access.client()?.with_timeout(REQUEST_TIMEOUT);
         let dead: BTreeSet<String> = self.dead.iter().cloned().collect();
-        let planned = request_recovery(&client, &dead, None).await?;
+        let plan = request_recovery(&client, &dead, None).await?;
         if self.dry_run {
-            return self.print(&planned);
+            return self.print(&plan);
         }
         // Printed on standard error, because standard output only has the result.
-        eprint!("{}", render(&planned));
+        eprint!("{}", render(&plan));
         if !self.yes && !ask_confirmation("Recover")? {
             bail!("not confirmed; nothing was changed");
         }
-        let confirm = Some(planned.confirm.clone());
-        let recovery = request_recovery(&client, &dead, confirm).await?;
+        let plan_token = Some(plan.confirm.clone());
+        let recovery = request_recovery(&client, &dead, plan_token).await?;
         let status = wait_for_epoch(&client, recovery.record.epoch).await?;
         match self.output {
-            Output::Json => self.print(&recovery),
-            Output::Table => {
+            OutputFormat::Json => self.print(&recovery),
+            OutputFormat::Table => {
                 let record = &recovery.record;
                 println!(
                     "recovered: epoch {} began with the log of {}; {} leads, revision {}",
@@ -112,22 +112,23 @@ impl RecoverArgs {
 
     fn print(&self, recovery: &Recovery) -> anyhow::Result<()> {
         match self.output {
-            Output::Json => println!("{}", serde_json::to_string_pretty(recovery)?),
-            Output::Table => print!("{}", render(recovery)),
+            OutputFormat::Json => println!("{}", serde_json::to_string_pretty(recovery)?),
+            OutputFormat::Table => print!("{}", render(recovery)),
         }
         Ok(())
     }
 }
 
+/// Without `plan_token`, only requests a plan. With the token of a plan, makes the node carry out that plan.
 async fn request_recovery(
     client: &Client,
     dead: &BTreeSet<String>,
-    confirm: Option<String>,
+    plan_token: Option<String>,
 ) -> anyhow::Result<Recovery> {
     let dead = dead.clone();
     let request = serde_json::to_value(Recover {
         dead,
-        confirm,
+        confirm: plan_token,
         unattended: false,
     })?;
     let answer = client.post(PATH, &request).await;
@@ -136,8 +137,8 @@ async fn request_recovery(
 }
 
 /// Asks a question on the terminal. Every answer except `y` or `yes` means no.
-pub(super) fn ask_confirmation(what: &str) -> anyhow::Result<bool> {
-    eprint!("{what}? [y/N] ");
+pub(super) fn ask_confirmation(question: &str) -> anyhow::Result<bool> {
+    eprint!("{question}? [y/N] ");
     std::io::stderr().flush()?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
@@ -149,7 +150,7 @@ pub(super) fn ask_confirmation(what: &str) -> anyhow::Result<bool> {
 
 /// Waits until the node serves the new epoch.
 async fn wait_for_epoch(client: &Client, epoch: u64) -> anyhow::Result<ClusterStatus> {
-    let until = Instant::now() + SERVE_TIMEOUT;
+    let deadline = Instant::now() + SERVE_TIMEOUT;
     loop {
         let problem = match client.get(status::PATH).await {
             Ok(answer) => {
@@ -161,7 +162,7 @@ async fn wait_for_epoch(client: &Client, epoch: u64) -> anyhow::Result<ClusterSt
             }
             Err(error) => error.to_string(),
         };
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             bail!(
                 "epoch {epoch} began, but {} does not serve it: {problem}",
                 client.address()
@@ -182,7 +183,7 @@ fn render(recovery: &Recovery) -> String {
         "STATE",
     ]);
     for member in &record.members {
-        let row = |last: String, state: &str| {
+        let row = |last_entry: String, state: &str| {
             let RecoveryMember {
                 name,
                 role,
@@ -193,15 +194,16 @@ fn render(recovery: &Recovery) -> String {
                 name.clone(),
                 role.clone(),
                 incarnation.clone(),
-                last,
+                last_entry,
                 state.to_owned(),
             ]
         };
-        let last = format!("term {} entry {}", member.last_term, member.last_index);
+        let last_entry = format!("term {} entry {}", member.last_term, member.last_index);
         let is_winner = member.name == record.winner;
+        // `dead` has the evidence that the member is dead. It is empty for a survivor.
         table.add_row(match (member.dead.as_str(), is_winner) {
-            ("", true) => row(last, "survives; its log wins"),
-            ("", false) => row(last, "survives"),
+            ("", true) => row(last_entry, "survives; its log wins"),
+            ("", false) => row(last_entry, "survives"),
             (evidence, _) => row(String::new(), &format!("dead: {evidence}")),
         });
     }

@@ -16,8 +16,8 @@ use super::client::{Client, ClientError, Patch};
 use super::print_stderr;
 use super::secret_source::SecretSource;
 use super::status::items;
-use crate::actors::protocol::registration::registered;
-use crate::resource::cache::reads::{Read, reads};
+use crate::actors::protocol::registration::read_registration;
+use crate::resource::cache::reads::{ReadTarget, reads};
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted with kubectl
@@ -29,16 +29,16 @@ Takes effect within 5 seconds, on open connections too. Nodes with the cluster's
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
-const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/kube-system/configmaps";
 const CONFIG_MAP_NAME: &str = "kagero-revoked";
-/// How often to try to write the ConfigMap. An attempt fails if another client writes at the same time.
+/// The maximum number of attempts to write the ConfigMap. An attempt fails if another client writes at the same time.
 const ATTEMPTS_MAX: usize = 5;
 
 /// The user, token or node whose credentials are revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     /// The key in the ConfigMap's `data`: `users`, `tokens` or `nodes`.
-    entry: &'static str,
+    data_key: &'static str,
     name: String,
 }
 
@@ -48,16 +48,16 @@ impl FromStr for Subject {
     fn from_str(text: &str) -> Result<Self, String> {
         let expected = || format!("`{text}`: expected user/NAME, token/NAME or node/NAME");
         let (kind, name) = text.split_once('/').ok_or_else(expected)?;
-        let entry = match kind {
+        let data_key = match kind {
             "user" => "users",
             "token" => "tokens",
             "node" => "nodes",
             _ => return Err(expected()),
         };
-        let is_one_line = !name.trim().is_empty() && !name.contains(['\n', '\r']);
+        let is_valid_name = !name.trim().is_empty() && !name.contains(['\n', '\r']);
         let name = name.trim().to_owned();
-        is_one_line
-            .then_some(Self { entry, name })
+        is_valid_name
+            .then_some(Self { data_key, name })
             .ok_or_else(expected)
     }
 }
@@ -69,7 +69,7 @@ pub struct RevokeArgs {
     #[arg(value_name = "SUBJECT")]
     pub whose: Subject,
     /// API of any node, HOST:PORT [default: the kubeconfig's; with --secret or without a kubeconfig, this machine's]
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = super::parse_address)]
     pub api: Option<String>,
     /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
@@ -81,26 +81,26 @@ impl RevokeArgs {
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let secret = self.secret.as_ref();
         let access = match &self.api {
-            Some(address) => Access::to(address, secret).await?,
-            None => Access::without_address(secret).await?,
+            Some(address) => Access::for_address(address, secret).await?,
+            None => Access::for_default_address(secret).await?,
         };
         let client = access.client()?;
-        let Subject { entry, name } = &self.whose;
+        let Subject { data_key, name } = &self.whose;
         let nodes = client.get("/api/v1/nodes").await;
         let nodes = nodes.with_context(|| format!("asking {}", access.address))?;
         let affected_nodes = affected_nodes(items(&nodes), &self.whose)?;
         let mut secrets = BTreeSet::new();
         for (node, _) in &affected_nodes {
-            let pods = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
-            secrets.extend(secrets_read_by(&client.get(&pods).await?));
+            let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+            secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
         }
-        add_revocation(&client, entry, name).await?;
+        add_revocation(&client, data_key, name).await?;
         super::print(format_args!("revoked {name}\n"));
         for (node, token) in &affected_nodes {
             super::print(format_args!(
                 "node {node} is cut off; its pods are replaced elsewhere\n"
             ));
-            if *entry == "nodes" {
+            if *data_key == "nodes" {
                 print_stderr(format_args!(
                     "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
                      nodes a new token, then: kagero revoke token/{token}"
@@ -122,10 +122,10 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
     let mut affected = Vec::new();
     for node in nodes {
         let node = serde_json::from_value(node.clone()).context("reading the Nodes")?;
-        let Some((_, contact)) = registered(&node) else {
+        let Some((_, contact)) = read_registration(&node) else {
             continue;
         };
-        match (subject.entry, contact.token) {
+        match (subject.data_key, contact.token) {
             ("nodes", None) if contact.name == subject.name => bail!(
                 "node {} has the cluster's secret, so only another secret takes its rights away: `kagero secret --help`",
                 subject.name
@@ -142,44 +142,44 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
     Ok(affected)
 }
 
-/// The Secrets that these pods read.
+/// The Secrets that these pods read. Each one is an indented `namespace/name`, ready to be printed.
 fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
     let pods = items(pods).iter();
     let pods = pods.filter_map(|pod| serde_json::from_value(pod.clone()).ok());
     let reads = pods.flat_map(|pod| reads(&pod));
     reads
         .filter_map(|read| match read {
-            Read::Secret(key) => Some(format!("  {key}")),
+            ReadTarget::Secret(key) => Some(format!("  {key}")),
             _ => None,
         })
         .collect()
 }
 
-/// Adds `name` as a new line to the value of the key `entry` in the ConfigMap.
-async fn add_revocation(client: &Client, entry: &str, name: &str) -> anyhow::Result<()> {
-    let path = format!("{CONFIG_MAPS}/{CONFIG_MAP_NAME}");
+/// Adds `name` as a new line to the ConfigMap's value for `data_key`.
+async fn add_revocation(client: &Client, data_key: &str, name: &str) -> anyhow::Result<()> {
+    let path = format!("{CONFIG_MAPS_PATH}/{CONFIG_MAP_NAME}");
     for _ in 0..ATTEMPTS_MAX {
-        let written = match client.get(&path).await {
-            Ok(map) => {
-                let revoked = map["data"][entry].as_str().unwrap_or_default();
-                if revoked.lines().any(|line| line.trim() == name) {
+        let write_result = match client.get(&path).await {
+            Ok(config_map) => {
+                let revoked_names = config_map["data"][data_key].as_str().unwrap_or_default();
+                if revoked_names.lines().any(|line| line.trim() == name) {
                     return Ok(());
                 }
-                let lines = format!("{}\n{name}\n", revoked.trim_end());
-                let version = &map["metadata"]["resourceVersion"];
+                let lines = format!("{}\n{name}\n", revoked_names.trim_end());
+                let version = &config_map["metadata"]["resourceVersion"];
                 let change = json!({
                     "metadata": { "resourceVersion": version },
-                    "data": { entry: lines.trim_start() },
+                    "data": { data_key: lines.trim_start() },
                 });
                 client.patch(&path, Patch::Merge, &change).await
             }
             Err(ClientError::Refused { code: 404, .. }) => {
-                let map = json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { entry: format!("{name}\n") } });
-                client.post(CONFIG_MAPS, &map).await
+                let config_map = json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { data_key: format!("{name}\n") } });
+                client.post(CONFIG_MAPS_PATH, &config_map).await
             }
             Err(error) => return Err(error).context("reading what was revoked before"),
         };
-        match written {
+        match write_result {
             Ok(_) => return Ok(()),
             // Another client has written the ConfigMap in the meantime.
             Err(ClientError::Refused { code: 409, .. }) => {}
@@ -207,14 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn revoking_a_token_cuts_off_its_workers_but_no_members() {
+    fn workers_can_be_revoked_by_token_or_by_name_but_members_cannot() {
         let nodes = [
             node(1, None),
             node(4, Some("spot")),
             node(5, Some("other")),
             node(6, Some("spot")),
         ];
-        let affected = |whose: &str| affected_nodes(&nodes, &whose.parse().unwrap());
+        let affected = |subject: &str| affected_nodes(&nodes, &subject.parse().unwrap());
         let pair = |node: &str, token: &str| (node.to_owned(), token.to_owned());
         assert_eq!(
             affected("token/spot").unwrap(),
@@ -228,8 +228,8 @@ mod tests {
                 .to_string()
                 .contains("another secret")
         );
-        for wrong in ["alice", "user/", "pod/a", "user/a\nb"] {
-            assert!(wrong.parse::<Subject>().is_err(), "{wrong}");
+        for invalid in ["alice", "user/", "pod/a", "user/a\nb"] {
+            assert!(invalid.parse::<Subject>().is_err(), "{invalid}");
         }
     }
 

@@ -32,7 +32,7 @@ Exit codes: 0 all nodes are done, 1 refused or failed (the other nodes are untou
 
 /// A voter counts as alive if it answered within this time. Raft's heartbeats come ten times a second.
 const SILENT_MS_MAX: u64 = 2_000;
-/// How long a node's pods may take to leave.
+/// How long a node's pods may take to move to other nodes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may take to come back: a reboot of a physical machine takes some minutes.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(900);
@@ -57,7 +57,7 @@ pub struct RollArgs {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub nodes: Vec<String>,
     /// API address of the cluster, HOST:PORT; preferably a load balancer, because each node is temporarily unavailable
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::parse_address)]
     pub api: String,
     /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
@@ -76,16 +76,16 @@ struct NodeState {
 impl RollArgs {
     /// Runs the command for one node after the other.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let access = Access::to(&self.api, self.secret.as_ref()).await?;
+        let access = Access::for_address(&self.api, self.secret.as_ref()).await?;
         let mut apis = vec![access.client()?];
-        let all_nodes = nodes(&apis).await?;
+        let all_nodes = list_nodes(&apis).await?;
         for name in &self.nodes {
             if !all_nodes.iter().any(|node| node.name == *name) {
                 bail!("no node {name:?} in the cluster");
             }
         }
         // Add a client for each member, so that the API stays reachable while one node is down.
-        for address in api_addresses(&status(&apis).await?) {
+        for address in api_addresses(&get_status(&apis).await?) {
             let credentials = access.credentials.clone();
             apis.push(
                 Access {
@@ -95,37 +95,39 @@ impl RollArgs {
                 .client()?,
             );
         }
-        let chosen = all_nodes
+        let selected_nodes = all_nodes
             .into_iter()
             .filter(|node| self.nodes.is_empty() || self.nodes.contains(&node.name));
+        // Refuse at once if the cluster is unhealthy at the start. Later, give it time to recover from each restart.
         let mut has_begun = false;
-        for node in chosen {
-            let wait_max = if has_begun {
+        for node in selected_nodes {
+            let timeout = if has_begun {
                 HEAL_TIMEOUT
             } else {
                 Duration::ZERO
             };
-            wait_for_spare_voter(&apis, wait_max).await?;
+            wait_until_a_voter_can_stop(&apis, timeout).await?;
             has_begun = true;
-            self.roll(&apis, &node).await?;
+            self.roll_node(&apis, &node).await?;
         }
         Ok(())
     }
 
-    async fn roll(&self, apis: &[Client], node: &NodeState) -> anyhow::Result<()> {
+    /// Drains the node, runs the user's command, and waits until the node is back.
+    async fn roll_node(&self, apis: &[Client], node: &NodeState) -> anyhow::Result<()> {
         let NodeState { name, address, .. } = node;
         print_stderr(format_args!(
             "{name}: its pods and its leadership move to other nodes"
         ));
         let in_ms = DRAIN_TIMEOUT.as_millis() as u64;
         let notice = json!({ "node": name, "inMs": in_ms });
-        first_success(apis, async |api| api.post(evict::PATH, &notice).await).await?;
+        try_each_api(apis, async |api| api.post(evict::PATH, &notice).await).await?;
         let started_at = Instant::now();
         while started_at.elapsed() < DRAIN_TIMEOUT && !is_drained(apis, name).await? {
             sleep(POLL_INTERVAL).await;
         }
-        // Check the quorum again, because another machine may have been lost while the pods were leaving.
-        if let Err(refusal) = wait_for_spare_voter(apis, HEAL_TIMEOUT).await {
+        // Check the quorum again, because another machine may have been lost while the pods were moving.
+        if let Err(refusal) = wait_until_a_voter_can_stop(apis, HEAL_TIMEOUT).await {
             return Err(match withdraw_notice(apis, name).await {
                 Ok(()) => refusal,
                 Err(error) => error.context(refusal),
@@ -138,12 +140,12 @@ impl RollArgs {
             .env("ADDRESS", address)
             .status()
             .await?;
-        // The exit status alone says little: `ssh … reboot` fails because the connection ends. So watch the node.
+        // Watch the node, because the exit status is unreliable: even a successful `ssh … reboot` exits with an error.
         let command_ended_at = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
-            let seen = nodes(apis).await.unwrap_or_default();
-            let current = seen.into_iter().find(|seen| seen.name == *name);
+            let nodes = list_nodes(apis).await.unwrap_or_default();
+            let current = nodes.into_iter().find(|other| other.name == *name);
             let has_restarted =
                 |current: &NodeState| current.ready && current.incarnation != node.incarnation;
             if current.as_ref().is_some_and(has_restarted) {
@@ -154,10 +156,8 @@ impl RollArgs {
                 ));
                 return Ok(());
             }
-            let is_untouched = current.is_some_and(|current| current.ready);
-            if !exit_status.success()
-                && is_untouched
-                && command_ended_at.elapsed() > FAILURE_TIMEOUT
+            let is_still_up = current.is_some_and(|current| current.ready);
+            if !exit_status.success() && is_still_up && command_ended_at.elapsed() > FAILURE_TIMEOUT
             {
                 bail!(
                     "{name}: the command failed ({exit_status}), and the node still runs; to let it take pods again: \
@@ -165,7 +165,7 @@ impl RollArgs {
                 );
             }
             if exit_status.success()
-                && is_untouched
+                && is_still_up
                 && command_ended_at.elapsed() > UNCHANGED_TIMEOUT
             {
                 withdraw_notice(apis, name).await?;
@@ -182,34 +182,34 @@ impl RollArgs {
     }
 }
 
-/// Withdraws the termination notice that announced the node's shutdown, so that the node may get pods and a vote
-/// again. Unless the machine has restarted, the notice would otherwise stay in force.
+/// Withdraws the eviction notice that drained the node, so that the node can run pods and be a voter again. Otherwise
+/// the notice would stay in force until the machine restarts.
 async fn withdraw_notice(apis: &[Client], name: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{name}");
     let change = json!({ "metadata": { "annotations": { EVICTION: null } } });
-    let written = first_success(apis, async |api| {
+    let written = try_each_api(apis, async |api| {
         api.patch(&path, Patch::Merge, &change).await
     });
     written.await.map(drop)
 }
 
 /// Sends a request to one node after the other, until the request succeeds.
-async fn first_success<T, E: std::error::Error + Send + Sync + 'static>(
+async fn try_each_api<T, E: std::error::Error + Send + Sync + 'static>(
     apis: &[Client],
-    ask: impl AsyncFn(&Client) -> Result<T, E>,
+    send_request: impl AsyncFn(&Client) -> Result<T, E>,
 ) -> anyhow::Result<T> {
-    let mut problem = None;
+    let mut last_error = None;
     for api in apis {
-        match ask(api).await {
+        match send_request(api).await {
             Ok(answer) => return Ok(answer),
-            Err(error) => problem = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    Err(problem.context("no node to ask")?.into())
+    Err(last_error.context("no node to ask")?.into())
 }
 
-async fn status(apis: &[Client]) -> anyhow::Result<ClusterStatus> {
-    let status = first_success(apis, async |api| api.get(status::PATH).await).await?;
+async fn get_status(apis: &[Client]) -> anyhow::Result<ClusterStatus> {
+    let status = try_each_api(apis, async |api| api.get(status::PATH).await).await?;
     serde_json::from_value(status).context("not a kagero API")
 }
 
@@ -219,9 +219,9 @@ fn api_addresses(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// All nodes that run a Kagero process. The leader comes last, so that leadership has to move only once.
-async fn nodes(apis: &[Client]) -> anyhow::Result<Vec<NodeState>> {
-    let leader = status(apis).await?.leader;
-    let list = first_success(apis, async |api| api.get("/api/v1/nodes").await).await?;
+async fn list_nodes(apis: &[Client]) -> anyhow::Result<Vec<NodeState>> {
+    let leader = get_status(apis).await?.leader;
+    let list = try_each_api(apis, async |api| api.get("/api/v1/nodes").await).await?;
     let mut nodes: Vec<_> = items(&list).iter().filter_map(parse_node).collect();
     nodes.sort_by_key(|node| (node.name == leader, node.name.clone()));
     Ok(nodes)
@@ -246,11 +246,11 @@ fn parse_node(node: &Value) -> Option<NodeState> {
 /// Whether a node is not the leader and has only DaemonSet pods. A drained node may still be a voter, because there
 /// may be no other node that could take over the vote.
 async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
-    if status(apis).await?.leader == name {
+    if get_status(apis).await?.leader == name {
         return Ok(false);
     }
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName={name}");
-    let pods = first_success(apis, async |api| api.get(&path).await).await?;
+    let pods = try_each_api(apis, async |api| api.get(&path).await).await?;
     let is_daemon_pod = |pod: &Value| {
         let owner = &pod["metadata"]["ownerReferences"][0]["kind"];
         *owner == "DaemonSet"
@@ -259,18 +259,18 @@ async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits until the cluster would keep its majority if one more voter stopped.
-async fn wait_for_spare_voter(apis: &[Client], wait_max: Duration) -> anyhow::Result<()> {
+async fn wait_until_a_voter_can_stop(apis: &[Client], timeout: Duration) -> anyhow::Result<()> {
     let started_at = Instant::now();
     loop {
-        let seen = async { Ok::<_, anyhow::Error>((status(apis).await?, nodes(apis).await?)) };
-        let problem = match seen.await {
+        let requests = async { anyhow::Ok((get_status(apis).await?, list_nodes(apis).await?)) };
+        let problem = match requests.await {
             Ok((status, nodes)) => match quorum_problem(&status, &nodes) {
                 None => return Ok(()),
                 Some(problem) => problem,
             },
             Err(error) => error.to_string(),
         };
-        if started_at.elapsed() >= wait_max {
+        if started_at.elapsed() >= timeout {
             bail!("refused: {problem}");
         }
         sleep(POLL_INTERVAL).await;
@@ -290,7 +290,8 @@ fn quorum_problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String>
         member.role == "leader" || member.silent_ms < SILENT_MS_MAX && !is_replaced(member)
     });
     let total = alive.len() + silent.len();
-    if alive.len() > total / 2 + 1 {
+    let majority = total / 2 + 1;
+    if alive.len() > majority {
         return None;
     }
     let names: Vec<_> = silent.iter().map(|member| member.name.as_str()).collect();
@@ -311,6 +312,7 @@ mod tests {
 
     #[test]
     fn a_roll_is_refused_while_the_cluster_cannot_lose_a_voter() {
+        // `silent` has the `silent_ms` of each voter. The first voter is the leader.
         let status = |silent: &[u64]| {
             let members = silent.iter().enumerate().map(|(index, silent_ms)| {
                 let role = if index == 0 { "leader" } else { "voter" };
@@ -336,9 +338,9 @@ mod tests {
             incarnation: incarnation.to_owned(),
             ready: true,
         };
-        let three = status(&[0, 100, 100]);
-        assert_eq!(super::quorum_problem(&three, &[node("0a")]), None);
-        let refusal = super::quorum_problem(&three, &[node("0b")]).unwrap();
+        let three_voters = status(&[0, 100, 100]);
+        assert_eq!(super::quorum_problem(&three_voters, &[node("0a")]), None);
+        let refusal = super::quorum_problem(&three_voters, &[node("0b")]).unwrap();
         assert!(
             refusal.contains("(n1)"),
             "a restarted node should not count as a voter yet: {refusal}"

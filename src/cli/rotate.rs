@@ -1,8 +1,8 @@
 //! `kagero secret rotate`: replaces the secret of a running cluster.
 //!
-//! Nodes read the secret from files that only their operator can write. So this command changes the operator's own
-//! file, prints where to copy the file, and waits until every node has loaded it. If the secret is in a vault, the
-//! command writes to the vault, and nothing has to be copied.
+//! Each node reads the secret from a file on its machine, and this command cannot write those files. So the command
+//! changes only the local file, prints where to copy it, and waits until every node has loaded it. If the secret is in
+//! a vault, the command writes to the vault, and nothing has to be copied.
 //!
 //! To find out whether a node accepts a secret, the command tries a TLS handshake with that secret. A failed
 //! handshake proves nothing, because a machine in the network's path can break it. So the old secret counts as removed
@@ -25,12 +25,12 @@ use super::status::items;
 use super::{edges, print_stderr};
 use crate::actors::protocol::client::RECONNECT_INTERVAL;
 use crate::actors::protocol::dial::dial_any;
-use crate::actors::protocol::registration::registered;
+use crate::actors::protocol::registration::read_registration;
 use crate::actors::protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
-use crate::env::tls::{Secured, ServerNames};
+use crate::env::tls::{ServerNames, TlsNetwork};
 use crate::resource::cache::storage::RESTORE;
 
 pub(super) const EXAMPLES: &str = "Example, on a machine of the cluster or one that reaches the nodes' ports:
@@ -61,7 +61,7 @@ pub struct RotateArgs {
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
     /// API of any node, HOST:PORT
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::parse_address)]
     pub api: String,
     /// Remove the old secret, once all nodes accept the new one
     #[arg(long)]
@@ -70,18 +70,19 @@ pub struct RotateArgs {
 
 /// Which secrets a node accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Accepts {
+enum AcceptedSecrets {
+    /// The node accepts the old secret, but not the new one.
     Old,
     /// The node accepts the new secret, and has not proven that it refuses the old one.
     Both,
     /// The node has proven that it accepts only the new secret.
     New,
     /// The node accepted neither secret, or did not answer.
-    Nothing,
+    Neither,
 }
 
-/// The old and the new secret.
-struct Secrets {
+/// The checks for the old secret and for the new secret.
+struct SecretChecks {
     old: SecretCheck,
     new: SecretCheck,
     /// Succeeds only with nodes that trust the new secret and no other.
@@ -98,21 +99,21 @@ impl RotateArgs {
     /// Begins, continues or finishes a rotation.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let store = self.secret.open()?;
-        let (secret, text) = store.read_with_text().await?;
-        let (new_secret_text, secrets) = match (&secret.split()[..], self.finish) {
-            ([new, old], _) => (None, Secrets::new(old, new)?),
+        let (secret, stored_text) = store.read_with_text().await?;
+        let (new_secret_text, checks) = match (&secret.split()[..], self.finish) {
+            ([new, old], _) => (None, SecretChecks::new(old, new)?),
             ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
             ([old], false) => {
                 let text = ClusterSecret::generate(Entropy::from_system().bytes());
                 let new = ClusterSecret::parse(&text).context("making a secret")?;
-                (Some(text), Secrets::new(old, &new)?)
+                (Some(text), SecretChecks::new(old, &new)?)
             }
             _ => bail!("{store} has no secret"),
         };
-        let nodes = self.nodes(&secrets).await?;
+        let nodes = self.list_nodes(&checks).await?;
         if self.finish {
-            let lagging = secrets
-                .lagging_nodes(&nodes, &[Accepts::Both, Accepts::New])
+            let lagging = checks
+                .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
                 .await;
             if !lagging.is_empty() {
                 bail!(
@@ -121,21 +122,22 @@ impl RotateArgs {
                     format_names(&lagging)
                 );
             }
-            let waiting = self.claims_awaiting_restore(&secrets).await?;
-            if !waiting.is_empty() {
+            let moving_claims = self.claims_awaiting_restore(&checks).await?;
+            if !moving_claims.is_empty() {
                 bail!(
                     "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
                      pods first, or delete the claims",
-                    format_names(&waiting)
+                    format_names(&moving_claims)
                 );
             }
-            // All nodes have the new secret. Wait until the nodes have replaced their older connections, so that no write fails.
+            // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
+            // so that no write fails.
             sleep(2 * RECONNECT_INTERVAL).await;
-            store.write(&first_line(&text)).await?;
+            store.write(&first_line(&stored_text)).await?;
             print_stderr(format_args!("{store} has only the new secret now."));
         } else if let Some(new_secret_text) = new_secret_text {
             store
-                .write(&format!("{new_secret_text}\n{}\n", text.trim()))
+                .write(&format!("{new_secret_text}\n{}\n", stored_text.trim()))
                 .await?;
             print_stderr(format_args!(
                 "{store} has a new secret now, above the old one."
@@ -143,21 +145,22 @@ impl RotateArgs {
         }
         print_how_nodes_get_secret(&store, &nodes);
         let expected_states = if self.finish {
-            &[Accepts::New][..]
+            &[AcceptedSecrets::New][..]
         } else {
-            &[Accepts::Both, Accepts::New]
+            &[AcceptedSecrets::Both, AcceptedSecrets::New]
         };
-        self.wait_for_nodes(&secrets, expected_states).await?;
+        self.wait_for_nodes(&checks, expected_states).await?;
         self.print_result(&store);
         Ok(())
     }
 
-    /// The registered nodes by name.
-    async fn nodes(&self, secrets: &Secrets) -> anyhow::Result<BTreeMap<String, Contact>> {
-        let mut nodes = self.list_nodes_with(&secrets.old.secret).await;
+    /// Lists the registered nodes, by name.
+    async fn list_nodes(&self, checks: &SecretChecks) -> anyhow::Result<BTreeMap<String, Contact>> {
+        let mut nodes = self.list_nodes_with(&checks.old.secret).await;
         if nodes.is_err() {
-            // The node may already accept only the new secret. If that fails too, keep the first error, which says more.
-            nodes = self.list_nodes_with(&secrets.new.secret).await.or(nodes);
+            // The node may already accept only the new secret. If that fails too, keep the first error, which is more
+            // useful.
+            nodes = self.list_nodes_with(&checks.new.secret).await.or(nodes);
         }
         nodes.with_context(|| format!("asking {}", self.api))
     }
@@ -171,13 +174,13 @@ impl RotateArgs {
     }
 
     /// The PersistentVolumeClaims whose volumes are moving to another node, and are only in the object store now.
-    async fn claims_awaiting_restore(&self, secrets: &Secrets) -> anyhow::Result<Vec<String>> {
+    async fn claims_awaiting_restore(&self, checks: &SecretChecks) -> anyhow::Result<Vec<String>> {
         let path = "/api/v1/persistentvolumeclaims";
-        let claims = self.get(&secrets.new.secret, path).await?;
+        let claims = self.get(&checks.new.secret, path).await?;
         let metadata = items(&claims).iter().map(|claim| &claim["metadata"]);
-        let waiting = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
+        let moving_claims = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        Ok(waiting
+        Ok(moving_claims
             .map(|meta| format!("{}/{}", text(&meta["namespace"]), text(&meta["name"])))
             .collect())
     }
@@ -188,7 +191,7 @@ impl RotateArgs {
     ) -> anyhow::Result<BTreeMap<String, Contact>> {
         let nodes = self.get(secret, "/api/v1/nodes").await?;
         let nodes = items(&nodes).iter().cloned();
-        let nodes = nodes.filter_map(|node| registered(&serde_json::from_value(node).ok()?));
+        let nodes = nodes.filter_map(|node| read_registration(&serde_json::from_value(node).ok()?));
         Ok(nodes
             .map(|(_, contact)| (contact.name.clone(), contact))
             .collect())
@@ -197,21 +200,21 @@ impl RotateArgs {
     /// Waits until every node is in one of the `expected_states`.
     async fn wait_for_nodes(
         &self,
-        secrets: &Secrets,
-        expected_states: &[Accepts],
+        checks: &SecretChecks,
+        expected_states: &[AcceptedSecrets],
     ) -> anyhow::Result<()> {
         let mut last_line = String::new();
         loop {
-            let nodes = self.nodes(secrets).await;
+            let nodes = self.list_nodes(checks).await;
             let line = match &nodes {
                 Ok(nodes) => {
-                    let lagging = secrets.lagging_nodes(nodes, expected_states).await;
+                    let lagging = checks.lagging_nodes(nodes, expected_states).await;
                     if lagging.is_empty() {
                         return Ok(());
                     }
-                    let done = nodes.len() - lagging.len();
+                    let ready_count = nodes.len() - lagging.len();
                     format!(
-                        "{done} of {} nodes; waiting for {}",
+                        "{ready_count} of {} nodes; waiting for {}",
                         nodes.len(),
                         format_names(&lagging)
                     )
@@ -241,7 +244,7 @@ impl RotateArgs {
     }
 }
 
-impl Secrets {
+impl SecretChecks {
     fn new(old: &ClusterSecret, new: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
             old: SecretCheck::new(old)?,
@@ -254,23 +257,23 @@ impl Secrets {
     async fn lagging_nodes(
         &self,
         nodes: &BTreeMap<String, Contact>,
-        expected_states: &[Accepts],
+        expected_states: &[AcceptedSecrets],
     ) -> Vec<String> {
-        let checks = stream::iter(nodes.values().cloned()).map(async |contact| {
-            let accepts = self.accepted_secrets(&contact).await;
-            (!expected_states.contains(&accepts)).then_some(contact.name)
+        let probes = stream::iter(nodes.values().cloned()).map(async |contact| {
+            let accepted = self.accepted_secrets(&contact).await;
+            (!expected_states.contains(&accepted)).then_some(contact.name)
         });
-        let lagging = checks.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
+        let lagging = probes.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
         lagging.into_iter().flatten().collect()
     }
 
-    async fn accepted_secrets(&self, node: &Contact) -> Accepts {
+    async fn accepted_secrets(&self, node: &Contact) -> AcceptedSecrets {
         let (old, new) = futures::join!(self.old.is_accepted(node), self.new.is_accepted(node));
         match (old, new) {
-            (false, true) if self.only_new.is_accepted(node).await => Accepts::New,
-            (_, true) => Accepts::Both,
-            (true, false) => Accepts::Old,
-            (false, false) => Accepts::Nothing,
+            (false, true) if self.only_new.is_accepted(node).await => AcceptedSecrets::New,
+            (_, true) => AcceptedSecrets::Both,
+            (true, false) => AcceptedSecrets::Old,
+            (false, false) => AcceptedSecrets::Neither,
         }
     }
 }
@@ -291,17 +294,17 @@ impl SecretCheck {
         })
     }
 
-    /// Whether the node accepts this secret. The name in the answer is checked too, because a relay could have
-    /// forwarded the connection to another node.
+    /// Whether the node accepts this secret. The name in the answer is checked too, because a machine in the network's
+    /// path could have forwarded the connection to another node.
     async fn is_accepted(&self, node: &Contact) -> bool {
         // Use a new connection each time, because only a handshake shows what the node accepts now.
         let handshake = async {
             let dialled = dial_any(&*self.network, &node.address, None).await;
-            let ((outbox, mut inbox), speaker) = dialled.ok()?;
+            let ((outbox, mut inbox), peer_role) = dialled.ok()?;
             let call = Call::Who;
             outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
             match inbox.next().await?.ok()? {
-                FromListener::Answer { answer, .. } => answer.ok()?.trusted_part(&speaker),
+                FromListener::Answer { answer, .. } => answer.ok()?.trusted_part(&peer_role),
                 _ => None,
             }
         };
@@ -311,16 +314,16 @@ impl SecretCheck {
 }
 
 /// This machine's network, with the certificates of a member that has this secret.
-fn secured_network(secret: &ClusterSecret) -> anyhow::Result<Secured> {
+fn secured_network(secret: &ClusterSecret) -> anyhow::Result<TlsNetwork> {
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     let names = ServerNames::default();
-    Secured::new(edges::network(), secret, names, clock, entropy).context("making certificates")
+    TlsNetwork::new(edges::network(), secret, names, clock, entropy).context("making certificates")
 }
 
 /// Prints how the changed secret gets to the nodes.
 fn print_how_nodes_get_secret(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
     if matches!(store, SecretStore::Vault(_)) {
-        let minutes = store.interval().as_secs() / 60;
+        let minutes = store.reload_interval().as_secs() / 60;
         print_stderr(format_args!(
             "Nodes read the vault within {minutes} minutes. Workers learn it from them within 10 more."
         ));
@@ -373,7 +376,7 @@ mod tests {
     }
 
     /// Starts a fake node that accepts `secret`, on a port of this machine. The node answers until its task is aborted.
-    async fn node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
+    async fn start_node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
         let check = SecretCheck::new(secret).unwrap();
         let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -400,26 +403,26 @@ mod tests {
     async fn handshakes_show_which_secrets_a_node_accepts() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
-        let secrets = Secrets::new(&parse(&old), &parse(&new)).unwrap();
-        for (file, accepted) in [
-            (old.clone(), Accepts::Old),
-            (format!("{new}\n{old}"), Accepts::Both),
-            (format!("{old}\n{new}"), Accepts::Both),
-            (new.clone(), Accepts::New),
+        let checks = SecretChecks::new(&parse(&old), &parse(&new)).unwrap();
+        for (secret_text, accepted) in [
+            (old.clone(), AcceptedSecrets::Old),
+            (format!("{new}\n{old}"), AcceptedSecrets::Both),
+            (format!("{old}\n{new}"), AcceptedSecrets::Both),
+            (new.clone(), AcceptedSecrets::New),
             (
                 "another one, 0123456789abcdefghijkl".to_owned(),
-                Accepts::Nothing,
+                AcceptedSecrets::Neither,
             ),
         ] {
-            let (address, server) = node(&parse(&file)).await;
-            // Both contacts get the first node's address, as if a relay led to the wrong node.
-            for (number, expected) in [(1, accepted), (2, Accepts::Nothing)] {
+            let (address, server) = start_node(&parse(&secret_text)).await;
+            // Both contacts get the first node's address, as if a proxy had forwarded a connection to the wrong node.
+            for (number, expected) in [(1, accepted), (2, AcceptedSecrets::Neither)] {
                 let mut dialled_node = contact(number);
                 dialled_node.address.clone_from(&address);
                 assert_eq!(
-                    secrets.accepted_secrets(&dialled_node).await,
+                    checks.accepted_secrets(&dialled_node).await,
                     expected,
-                    "{file}"
+                    "{secret_text}"
                 );
             }
             server.abort();
@@ -432,19 +435,26 @@ mod tests {
             ["0123456789abcdef", "fedcba9876543210", "02468ace13579bdf"].map(|half| half.repeat(2));
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
         // Each handshake for the old secret fails, as if a machine in the network's path broke it.
-        let secrets = Secrets::new(&parse(&unknown), &parse(&new)).unwrap();
-        let (address, server) = node(&parse(&format!("{new}\n{old}"))).await;
+        let checks = SecretChecks::new(&parse(&unknown), &parse(&new)).unwrap();
+        let (address, server) = start_node(&parse(&format!("{new}\n{old}"))).await;
         let dialled_node = Contact {
             address,
             ..contact(1)
         };
-        assert_eq!(secrets.accepted_secrets(&dialled_node).await, Accepts::Both);
+        assert_eq!(
+            checks.accepted_secrets(&dialled_node).await,
+            AcceptedSecrets::Both
+        );
         server.abort();
     }
 
     #[test]
     fn the_new_secret_is_the_first_line() {
         assert_eq!(first_line("\n new \nold\n"), "new\n");
+    }
+
+    #[test]
+    fn a_long_list_of_names_is_shortened() {
         let names: Vec<_> = (0..10).map(|number| format!("n{number}")).collect();
         assert!(format_names(&names).ends_with("n7 and 2 more"));
         assert_eq!(format_names(&names[..2]), "n0, n1");

@@ -53,8 +53,8 @@ Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_
 or in the YAML file of --config under its name (node-labels: {zone: a}).
 Flags override the environment, and the environment overrides the file.";
 
-/// Timeout for a leadership transfer when the node stops. A transfer usually takes a tenth of this time. Waiting longer
-/// would be no faster than an election.
+/// Timeout for a leadership transfer when the node stops. A transfer usually takes a tenth of this time. After a longer
+/// wait, a normal election would be just as fast.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leader that could not transfer leadership may take to save the state. Saving a few MB takes a few
@@ -77,29 +77,29 @@ pub struct RunArgs {
     #[arg(long, env = "KAGERO_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The node's name, unique in the cluster [default: the host's name]
-    #[arg(long, env = "KAGERO_NAME", value_parser = node_name)]
+    #[arg(long, env = "KAGERO_NAME", value_parser = parse_node_name)]
     pub name: Option<String>,
     /// The cluster's secret
     #[command(flatten)]
     pub secret: secret::SecretArgs,
     /// Address for connections from other nodes
-    #[arg(long, env = "KAGERO_LISTEN", value_name = "HOST:PORT", default_value = "127.0.0.1:7443", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_LISTEN", value_name = "HOST:PORT", default_value = "127.0.0.1:7443", value_parser = super::parse_address)]
     pub listen: String,
     /// Address of the Kubernetes API
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::parse_address)]
     pub api: String,
     /// Address that other nodes connect to, if it is not --listen (with address translation, for example)
-    #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = connectable_address)]
+    #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = parse_connectable_address)]
     pub advertise: Option<String>,
     /// Peer addresses (--listen) of the nodes used to discover the cluster
-    #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = connectable_address)]
+    #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_connectable_address)]
     pub seeds: Vec<String>,
     /// Form a cluster at once if no seed is in one, without waiting for all seeds; with --snapshots, from the newest
     /// snapshot
     #[arg(long, env = "KAGERO_INIT")]
     pub init: bool,
     /// Number of voting nodes: 1, 3 or 5
-    #[arg(long, env = "KAGERO_VOTERS", value_name = "N", default_value = "3", value_parser = voters)]
+    #[arg(long, env = "KAGERO_VOTERS", value_name = "N", default_value = "3", value_parser = parse_voters)]
     pub voters: usize,
     /// Whether this node may vote
     #[arg(long, env = "KAGERO_VOTER", value_enum, default_value = "auto")]
@@ -109,7 +109,7 @@ pub struct RunArgs {
     #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
     pub runtime: RuntimeChoice,
     /// Labels of the Node object
-    #[arg(long, env = "KAGERO_NODE_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = label)]
+    #[arg(long, env = "KAGERO_NODE_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     pub node_labels: Vec<(String, String)>,
     /// Maximum number of pods on this node
     #[arg(long, env = "KAGERO_MAX_PODS", value_name = "N", default_value = "110")]
@@ -122,15 +122,15 @@ pub struct RunArgs {
     #[arg(long, env = "KAGERO_POD_SECURITY", value_name = "LEVEL", default_value = "baseline", value_parser = PodSecurity::from_str)]
     pub pod_security: PodSecurity,
     /// CPU reserved for the system and unavailable to pods, e.g. 500m or 1
-    #[arg(long, env = "KAGERO_RESERVED_CPU", value_name = "QUANTITY", default_value = "0", value_parser = machine::cpu_millis)]
+    #[arg(long, env = "KAGERO_RESERVED_CPU", value_name = "QUANTITY", default_value = "0", value_parser = machine::parse_cpu_millis)]
     pub reserved_cpu: u64,
     /// Memory reserved for the system and unavailable to pods, e.g. 256Mi
-    #[arg(long, env = "KAGERO_RESERVED_MEMORY", value_name = "QUANTITY", default_value = "0", value_parser = machine::memory_bytes)]
+    #[arg(long, env = "KAGERO_RESERVED_MEMORY", value_name = "QUANTITY", default_value = "0", value_parser = machine::parse_memory_bytes)]
     pub reserved_memory: u64,
     /// Memory limit for the cluster state on this node, e.g. 2Gi; at least 16Mi. Every member holds the whole state, so the
     /// smallest quota applies: writes beyond it are rejected (507), deletions are not [default: a twelfth of the memory
     /// that this process may use, at most 2Gi]
-    #[arg(long, env = "KAGERO_STATE_QUOTA", value_name = "QUANTITY", value_parser = state_quota)]
+    #[arg(long, env = "KAGERO_STATE_QUOTA", value_name = "QUANTITY", value_parser = parse_state_quota)]
     pub state_quota: Option<u64>,
     /// Directory for pods' files in memory; should be on a tmpfs [default: /run/kagero/NAME]
     #[arg(long, env = "KAGERO_RUN_DIR", value_name = "DIR")]
@@ -142,14 +142,14 @@ pub struct RunArgs {
     #[command(flatten)]
     pub containers: containers::ContainersArgs,
     /// Upstream DNS servers for pods' queries for names outside the cluster [default: those in the host's /etc/resolv.conf]
-    #[arg(long, env = "KAGERO_DNS_UPSTREAM", value_name = "ADDRESS[:PORT],…", value_delimiter = ',', value_parser = name_server)]
+    #[arg(long, env = "KAGERO_DNS_UPSTREAM", value_name = "ADDRESS[:PORT],…", value_delimiter = ',', value_parser = parse_name_server)]
     pub dns_upstream: Vec<SocketAddr>,
     /// Object store for backups of the cluster's state, in case every machine is lost: file:///FOLDER, s3://, az:// or
     /// gs://BUCKET/PATH
-    #[arg(long, env = "KAGERO_SNAPSHOTS", value_name = "URL", value_parser = store_url)]
+    #[arg(long, env = "KAGERO_SNAPSHOTS", value_name = "URL", value_parser = parse_store_url)]
     pub snapshots: Option<String>,
     /// Interval between backups, if the state has changed: 1s to 24h
-    #[arg(long, env = "KAGERO_SNAPSHOT_INTERVAL", value_name = "TIME", default_value = "60s", value_parser = interval)]
+    #[arg(long, env = "KAGERO_SNAPSHOT_INTERVAL", value_name = "TIME", default_value = "60s", value_parser = parse_snapshot_interval)]
     pub snapshot_interval: Duration,
     /// Directory of YAML and JSON manifests to apply once the cluster has formed
     #[arg(long, env = "KAGERO_MANIFESTS", value_name = "DIR")]
@@ -183,8 +183,8 @@ pub struct RunArgs {
     pub die_with_parent: bool,
 }
 
-/// What is read or opened before the node starts: the object store, the manifests and the credentials.
-struct BootstrapInput {
+/// The inputs that are read or opened before the node starts: the object store, the manifests and the credentials.
+struct StartupInput {
     objects: Option<Rc<dyn Objects>>,
     manifests: Vec<Manifest>,
     secret: Option<ClusterSecret>,
@@ -194,7 +194,7 @@ struct BootstrapInput {
 impl RunArgs {
     /// Runs the node until it ends.
     pub(super) fn execute(self) -> ExitCode {
-        let input = match self.check().and_then(|()| self.bootstrap_input()) {
+        let input = match self.check().and_then(|()| self.read_startup_input()) {
             Ok(input) => input,
             Err(problem) => {
                 super::print_stderr(format_args!("error: {problem}"));
@@ -202,9 +202,9 @@ impl RunArgs {
             }
         };
         if self.die_with_parent {
-            let kill = Some(rustix::process::Signal::KILL);
+            let sigkill = Some(rustix::process::Signal::KILL);
             // The kernel then ends this node if `kagero dev` is killed. If the call fails, the node runs anyway.
-            let _ = rustix::process::set_parent_process_death_signal(kill);
+            let _ = rustix::process::set_parent_process_death_signal(sigkill);
         }
         start_logging(&self.log);
         workers::stop_on_panic();
@@ -218,7 +218,7 @@ impl RunArgs {
     }
 
     /// The node's labels, with the machine's zone and region if the cloud provides them. A worker (a node that joins
-    /// with a token) does not get these two, because it may have only the labels that its token allows.
+    /// with a token) does not get these two labels, because it may have only the labels that its token allows.
     fn labels_with_topology(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
         let is_worker = self.secret.token_file().is_some();
         let topology = machine_id
@@ -259,18 +259,18 @@ impl RunArgs {
             return Err("--init needs a node that may vote: leave out --voter never".into());
         }
         self.containers.check(self.runtime)?;
-        check_filter(&self.log)?;
+        check_log_filter(&self.log)?;
         Ok(())
     }
 
     /// Opens the object store, and reads the secret and the manifests, so that errors are found before the node starts.
-    fn bootstrap_input(&self) -> Result<BootstrapInput, String> {
+    fn read_startup_input(&self) -> Result<StartupInput, String> {
         let snapshots = self.snapshots.as_deref();
         let bucket = snapshots.map(|url| Bucket::open(url).map_err(|error| (url, error)));
         let bucket = bucket.transpose();
         let bucket = bucket.map_err(|(url, error)| format!("--snapshots {url}: {error}"))?;
         let manifests = self.manifests.as_deref().map(manifests::read).transpose();
-        Ok(BootstrapInput {
+        Ok(StartupInput {
             objects: bucket.map(|bucket| Rc::new(bucket) as Rc<dyn Objects>),
             secret: self.secret.read_file()?,
             token: self
@@ -291,14 +291,14 @@ impl RunArgs {
             data_dir: directory(self.data_dir.as_ref(), edges::DATA_DIR, name)
                 .context("--data-dir")?,
             image_dir: self.containers.image_dir.clone(),
-            registry_mirrors: containers::by_registry(&self.containers.registry_mirrors),
+            registry_mirrors: containers::mirrors_by_registry(&self.containers.registry_mirrors),
             oci_runtime: self.containers.oci_runtime.clone(),
             over_ipv6: false,
             reserved_memory_bytes: self.reserved_memory,
         })
     }
 
-    async fn serve(self, input: BootstrapInput) -> anyhow::Result<()> {
+    async fn serve(self, input: StartupInput) -> anyhow::Result<()> {
         let name = match self.name.clone() {
             Some(name) => name,
             None => machine::node_name(&machine::host_name())?,
@@ -329,10 +329,10 @@ impl RunArgs {
             Some(token) => Some(self.join(&mut env, token, &name).await?),
             None => None,
         };
-        let mut options = self.options(name, machine_id)?;
+        let mut options = self.node_options(name, machine_id)?;
         (options.manifests, options.node_ips) = (input.manifests, node_ips);
         info!(name = %options.name, runtime = env.runtime.name(), "starting");
-        let mut stop = signals::Stop::listen()?;
+        let mut stop_signals = signals::StopSignals::listen()?;
         let runtime = Rc::clone(&env.runtime);
         let mut node = node::start(env, options).await?;
         if let Some(worker) = worker {
@@ -340,21 +340,21 @@ impl RunArgs {
         }
         tokio::task::spawn_local(release_memory_loop());
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
-        notify(&[NotifyState::Ready]);
-        let mut ended = node.ended.clone();
+        notify_systemd(&[NotifyState::Ready]);
+        let mut ended = node.exit_reason.clone();
         let node_end = async {
             match ended.wait_for(Option::is_some).await {
                 Ok(reason) => reason.clone(),
                 Err(_) => std::future::pending().await,
             }
         };
-        let reason = stop.or(node_end).await.unwrap_or_else(|signal| {
+        let reason = stop_signals.race(node_end).await.unwrap_or_else(|signal| {
             info!(signal, "stopping; containers keep running");
             None
         });
-        notify(&[NotifyState::Stopping]);
+        notify_systemd(&[NotifyState::Stopping]);
         if reason.is_none() {
-            cloud::drain_if_machine_ends(&node).await;
+            cloud::drain_if_machine_shuts_down(&node).await;
         }
         if !node.transfer_leadership(TRANSFER_TIMEOUT).await {
             save_state(&node).await;
@@ -368,7 +368,7 @@ impl RunArgs {
         }
     }
 
-    fn options(&self, name: String, machine_id: Option<String>) -> anyhow::Result<Options> {
+    fn node_options(&self, name: String, machine_id: Option<String>) -> anyhow::Result<Options> {
         let capacity = machine::Capacity::read()?;
         let memory = capacity.memory_bytes;
         let process_memory = machine::process_memory_bytes(memory);
@@ -421,7 +421,7 @@ impl RunArgs {
     }
 }
 
-/// Saves the state if leadership could not be transferred.
+/// Saves the cluster's state to the object store. Called if leadership could not be transferred.
 async fn save_state(node: &Node) {
     if node.is_last_voter() {
         warn!("this node is the cluster's only voter; without it there is no leader");
@@ -442,7 +442,7 @@ async fn save_state(node: &Node) {
 
 /// Checks a log filter. A word without `=` must be a level. `EnvFilter` would accept any other word as a module's name,
 /// so a typing error would switch off the logs of all real modules.
-fn check_filter(filter: &str) -> Result<(), String> {
+fn check_log_filter(filter: &str) -> Result<(), String> {
     EnvFilter::try_new(filter).map_err(|error| format!("--log {filter}: {error}"))?;
     for part in filter.split(',').filter(|part| !part.contains('=')) {
         part.trim().parse::<LevelFilter>().map_err(|_| {
@@ -465,7 +465,7 @@ fn directory(
 }
 
 /// Notifies systemd, if it started this process with `Type=notify`.
-fn notify(state: &[NotifyState<'_>]) {
+fn notify_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "could not notify systemd");
     }
@@ -483,11 +483,11 @@ fn start_logging(filter: &str) {
         .with_writer(|| log_lines::EscapingWriter(std::io::stderr()))
         // Otherwise a failed write to standard error would be reported with `eprintln!`, which would panic.
         .log_internal_errors(false)
-        .with_ansi(super::use_colour())
+        .with_ansi(super::should_use_colour())
         .init();
 }
 
-fn voters(text: &str) -> Result<usize, String> {
+fn parse_voters(text: &str) -> Result<usize, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
@@ -497,14 +497,14 @@ fn voters(text: &str) -> Result<usize, String> {
 }
 
 /// Checks a node's name by the rules of Kubernetes.
-fn node_name(text: &str) -> Result<String, String> {
+fn parse_node_name(text: &str) -> Result<String, String> {
     names::node_name(text).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("`{text}` is not a valid node name: {problem}"))
     })
 }
 
 /// Parses a Node's label, and checks it by the same rules as the API.
-pub(super) fn label(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
         .ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
@@ -517,8 +517,8 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Parses the address of a name server, usually without a port.
-fn name_server(text: &str) -> Result<SocketAddr, String> {
+/// Parses the address of a name server. The port is optional.
+fn parse_name_server(text: &str) -> Result<SocketAddr, String> {
     const DNS_PORT: u16 = 53;
     let address = text.parse::<IpAddr>().map(|ip| (ip, DNS_PORT).into());
     address
@@ -527,8 +527,8 @@ fn name_server(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Parses `--state-quota`. The quota must leave room for requests that are in progress.
-fn state_quota(text: &str) -> Result<u64, String> {
-    let bytes = machine::memory_bytes(text)?;
+fn parse_state_quota(text: &str) -> Result<u64, String> {
+    let bytes = machine::parse_memory_bytes(text)?;
     let min_mebibytes = QUOTA_BYTES_MIN >> 20;
     let is_valid = bytes >= QUOTA_BYTES_MIN;
     is_valid.then_some(bytes).ok_or_else(|| {
@@ -537,13 +537,13 @@ fn state_quota(text: &str) -> Result<u64, String> {
 }
 
 /// Checks the URL of an object store.
-fn store_url(text: &str) -> Result<String, String> {
+fn parse_store_url(text: &str) -> Result<String, String> {
     bucket::parse(text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }
 
 /// Parses the time between two backups.
-fn interval(text: &str) -> Result<Duration, String> {
+fn parse_snapshot_interval(text: &str) -> Result<Duration, String> {
     const DAY_SECONDS: u64 = 24 * 3_600;
     let invalid = || format!("`{text}` is not a time from 1s to 24h: a number with s, m or h");
     let unit = text.chars().next_back().ok_or_else(invalid)?;
@@ -562,9 +562,9 @@ fn interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(invalid)
 }
 
-/// Checks an address that other nodes connect to. Unlike in an address to listen on, the port must not be 0.
-fn connectable_address(text: &str) -> Result<String, String> {
-    let address = super::address(text)?;
+/// Checks an address that other nodes connect to. The port must not be 0, which is valid only for listening.
+fn parse_connectable_address(text: &str) -> Result<String, String> {
+    let address = super::parse_address(text)?;
     if address.ends_with(":0") {
         return Err("other nodes cannot connect to port 0".into());
     }

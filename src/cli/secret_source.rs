@@ -16,9 +16,9 @@ use crate::env::cloud::vault::{Vault, VaultAddress};
 use crate::env::entropy::Entropy;
 
 /// How often a node reads the secret's file again, to notice a new secret.
-pub(super) const FILE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a node reads a vault again. The interval is long because each request to a vault costs money.
-pub(super) const VAULT_INTERVAL: Duration = Duration::from_secs(300);
+pub(super) const VAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Where the cluster's secret is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl SecretSource {
         self.open()?.read().await
     }
 
-    /// Prepares the source without reading it.
+    /// Creates the store for this source, but does not read the secret yet.
     pub(super) fn open(&self) -> anyhow::Result<SecretStore> {
         Ok(match self {
             Self::File(path) => SecretStore::File(path.clone()),
@@ -72,14 +72,14 @@ impl SecretStore {
         Ok(self.read_with_text().await?.0)
     }
 
-    /// The secret, and the text that it was read from.
+    /// Returns the parsed secret, and its text as it is stored.
     pub(super) async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
-        let flag = || format!("--secret {self}");
+        let context = || format!("--secret {self}");
         let text = match self {
-            Self::File(path) => fs::read_to_string(path).with_context(flag)?,
-            Self::Vault(vault) => vault.read().await.with_context(flag)?,
+            Self::File(path) => fs::read_to_string(path).with_context(context)?,
+            Self::Vault(vault) => vault.read().await.with_context(context)?,
         };
-        Ok((ClusterSecret::parse(&text).with_context(flag)?, text))
+        Ok((ClusterSecret::parse(&text).with_context(context)?, text))
     }
 
     pub(super) async fn write(&self, text: &str) -> anyhow::Result<()> {
@@ -91,10 +91,10 @@ impl SecretStore {
     }
 
     /// How often a node reads the secret from this store.
-    pub(super) fn interval(&self) -> Duration {
+    pub(super) fn reload_interval(&self) -> Duration {
         match self {
-            Self::File(_) => FILE_INTERVAL,
-            Self::Vault(_) => VAULT_INTERVAL,
+            Self::File(_) => FILE_RELOAD_INTERVAL,
+            Self::Vault(_) => VAULT_RELOAD_INTERVAL,
         }
     }
 }

@@ -41,10 +41,10 @@ pub enum SettingsError {
     Content {
         /// The file.
         path: String,
-        /// What is wrong with it.
+        /// What is wrong with the file's content.
         problem: String,
     },
-    /// A value that the flag's parser refuses.
+    /// The file has a value that the flag's parser refuses.
     #[error("--config {path}: {error}")]
     Value {
         /// The file.
@@ -71,7 +71,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let command = root
         .find_subcommand(name)
         .expect("clap only matches subcommands that exist");
-    let file_arguments = from_file(path, command, subcommand_matches)?;
+    let file_arguments = arguments_from_file(path, command, subcommand_matches)?;
     let path = path.display().to_string();
     let merged_matches =
         Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
@@ -80,10 +80,10 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
 }
 
 /// Converts the file's settings to arguments, except those that the command line or the environment sets.
-fn from_file(
+fn arguments_from_file(
     path: &Path,
     command: &Command,
-    given: &ArgMatches,
+    matches_without_file: &ArgMatches,
 ) -> Result<Vec<OsString>, SettingsError> {
     let path_text = path.display().to_string();
     let content_error = |problem: String| SettingsError::Content {
@@ -108,13 +108,13 @@ fn from_file(
         let key = key
             .as_str()
             .ok_or_else(|| content_error(format!("not a setting's name: {key:?}")))?;
-        let argument = setting(command, key).ok_or_else(|| {
+        let argument = find_flag(command, key).ok_or_else(|| {
             content_error(format!(
                 "unknown setting `{key}`; {}",
-                known_settings(command)
+                describe_known_settings(command)
             ))
         })?;
-        let source = given.value_source(argument.get_id().as_str());
+        let source = matches_without_file.value_source(argument.get_id().as_str());
         if matches!(
             source,
             Some(ValueSource::CommandLine | ValueSource::EnvVariable)
@@ -122,26 +122,26 @@ fn from_file(
             continue;
         }
         let takes_value = argument.get_action().takes_values();
-        let text = to_argument(key, value, takes_value).map_err(content_error)?;
-        arguments.extend(text.map(OsString::from));
+        let flag = to_argument(key, value, takes_value).map_err(content_error)?;
+        arguments.extend(flag.map(OsString::from));
     }
     Ok(arguments)
 }
 
 /// Finds the flag for a key of the file. `None` if there is no such flag, or if the file may not set the flag.
-fn setting<'a>(command: &'a Command, key: &str) -> Option<&'a clap::Arg> {
+fn find_flag<'a>(command: &'a Command, key: &str) -> Option<&'a clap::Arg> {
     let has_this_name = |argument: &&clap::Arg| argument.get_long() == Some(key);
     let argument = command.get_arguments().find(has_this_name)?;
     (!["config", "help", "version"].contains(&key)).then_some(argument)
 }
 
-fn known_settings(command: &Command) -> String {
+fn describe_known_settings(command: &Command) -> String {
     let visible = command
         .get_arguments()
         .filter(|argument| !argument.is_hide_set());
     let names = visible.filter_map(clap::Arg::get_long);
     let names: Vec<_> = names
-        .filter(|name| setting(command, name).is_some())
+        .filter(|name| find_flag(command, name).is_some())
         .collect();
     format!("known: {}", names.join(", "))
 }
@@ -158,17 +158,17 @@ fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<Str
     }
     let text = match value {
         Value::Sequence(items) => {
-            let items: Option<Vec<_>> = items.iter().map(scalar).collect();
+            let items: Option<Vec<_>> = items.iter().map(scalar_text).collect();
             items.map(|items| items.join(","))
         }
         Value::Mapping(pairs) => {
             let pair = |(key, value): (&Value, &Value)| {
-                Some(format!("{}={}", scalar(key)?, scalar(value)?))
+                Some(format!("{}={}", scalar_text(key)?, scalar_text(value)?))
             };
             let pairs: Option<Vec<_>> = pairs.iter().map(pair).collect();
             pairs.map(|pairs| pairs.join(","))
         }
-        one => scalar(one),
+        single_value => scalar_text(single_value),
     };
     match text {
         Some(text) => Ok(Some(format!("--{key}={text}"))),
@@ -176,7 +176,7 @@ fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<Str
     }
 }
 
-fn scalar(value: &Value) -> Option<String> {
+fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
@@ -190,17 +190,17 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::cli::Command as Kagero;
+    use crate::cli::Command as KageroCommand;
     use crate::cli::run::RunArgs;
 
-    fn run(file: &str, flags: &[&str]) -> Result<RunArgs, SettingsError> {
+    fn parse_run(file: &str, flags: &[&str]) -> Result<RunArgs, SettingsError> {
         let mut config = tempfile::NamedTempFile::new().unwrap();
         config.write_all(file.as_bytes()).unwrap();
         let mut arguments: Vec<OsString> = ["kagero", "run", "--config"].map(Into::into).into();
         arguments.push(config.path().into());
         arguments.extend(flags.iter().map(Into::into));
         match parse(arguments)?.command {
-            Kagero::Run(run) => Ok(*run),
+            KageroCommand::Run(run) => Ok(*run),
             other => panic!("expected the `run` command, got {other:?}"),
         }
     }
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_file_sets_options_that_no_flag_sets() {
         let file = "name: from-file\nvoters: 5\nseeds: [a:1, b:2]\nnode-labels: {zone: z1, disk: none}\ninit: true\n";
-        let run = run(file, &["--name", "from-flag"]).unwrap();
+        let run = parse_run(file, &["--name", "from-flag"]).unwrap();
         assert_eq!(run.name.as_deref(), Some("from-flag"));
         assert_eq!(run.voters, 5);
         assert_eq!(run.seeds, ["a:1", "b:2"]);
@@ -218,12 +218,12 @@ mod tests {
 
     #[test]
     fn an_empty_file_changes_nothing() {
-        assert_eq!(run("# nothing yet\n", &[]).unwrap().voters, 3);
+        assert_eq!(parse_run("# nothing yet\n", &[]).unwrap().voters, 3);
     }
 
     #[test]
     fn the_error_for_a_bad_value_names_the_file_the_flag_and_the_value() {
-        let error = run("voters: 2\n", &[]).unwrap_err().to_string();
+        let error = parse_run("voters: 2\n", &[]).unwrap_err().to_string();
         for part in ["--config", "--voters", "'2'", "1, 3 or 5"] {
             assert!(error.contains(part), "{part} is missing in: {error}");
         }
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn the_error_for_an_unknown_setting_lists_the_known_settings() {
-        let error = run("voter_count: 3\n", &[]).unwrap_err().to_string();
+        let error = parse_run("voter_count: 3\n", &[]).unwrap_err().to_string();
         assert!(error.contains("unknown setting `voter_count`"), "{error}");
         assert!(error.contains("voters"), "{error}");
         for hidden in ["config, ", "machine-id", "boot-id", "die-with-parent"] {
@@ -241,9 +241,9 @@ mod tests {
 
     #[test]
     fn a_switch_must_be_a_boolean_and_a_value_must_not_be_nested() {
-        let error = run("init: maybe\n", &[]).unwrap_err().to_string();
+        let error = parse_run("init: maybe\n", &[]).unwrap_err().to_string();
         assert!(error.contains("`init`: expected true or false"), "{error}");
-        let error = run("name: {a: [b]}\n", &[]).unwrap_err().to_string();
+        let error = parse_run("name: {a: [b]}\n", &[]).unwrap_err().to_string();
         assert!(error.contains("`name`: expected"), "{error}");
     }
 
@@ -273,16 +273,16 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_has_every_setting_and_parses_with_and_without_comment_signs() {
-        run(SAMPLE, &[]).unwrap();
-        run(&uncommented_sample(), &[]).unwrap();
+    fn the_sample_has_every_setting_and_still_parses_when_uncommented() {
+        parse_run(SAMPLE, &[]).unwrap();
+        parse_run(&uncommented_sample(), &[]).unwrap();
         let root = Cli::command();
         let command = root.find_subcommand("run").unwrap();
         let visible = command
             .get_arguments()
             .filter(|argument| !argument.is_hide_set());
         let names =
-            visible.filter_map(|argument| setting(command, argument.get_long()?)?.get_long());
+            visible.filter_map(|argument| find_flag(command, argument.get_long()?)?.get_long());
         let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
         for name in names {
             assert!(file.contains_key(name), "deploy/config.yaml lacks `{name}`");
@@ -295,9 +295,9 @@ mod tests {
         let command = root.find_subcommand("run").unwrap();
         let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
         for (key, value) in &file {
-            let argument = setting(command, key.as_str().unwrap()).unwrap();
+            let argument = find_flag(command, key.as_str().unwrap()).unwrap();
             let first = value.as_sequence().and_then(|all| all.first());
-            let sample_value = scalar(first.unwrap_or(value));
+            let sample_value = scalar_text(first.unwrap_or(value));
             let default = argument
                 .get_default_values()
                 .first()

@@ -1,6 +1,6 @@
-//! [`Stop`]: the signals that stop a command: SIGINT (Ctrl-C), SIGTERM, and SIGHUP from a closed terminal.
+//! [`StopSignals`]: the signals that stop a command: SIGINT (Ctrl-C), SIGTERM, and SIGHUP from a closed terminal.
 //!
-//! The first signal starts a clean shutdown, the second one ends the command at once.
+//! The first signal starts a clean shutdown. The second one ends the command at once.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// timeout, the remaining pods are left behind.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Receives the signals. Create a `Stop` before anything else, so that a signal during start-up is not lost.
+/// Receives the signals. Create this value before anything else, so that a signal during start-up is not lost.
 ///
-/// Once a `Stop` exists, the signals no longer end the process. So a command must wrap each long wait in [`Self::or`],
-/// or wait for [`Self::received`] at the same time.
+/// Once this value exists, the signals no longer end the process. So a command must wrap each long wait in
+/// [`Self::race`], or wait for [`Self::next_signal`] at the same time.
 #[derive(Debug)]
-pub struct Stop {
+pub struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Signal,
 }
 
-impl Stop {
+impl StopSignals {
     /// Starts to receive the signals.
     pub fn listen() -> std::io::Result<Self> {
         Ok(Self {
@@ -33,7 +33,7 @@ impl Stop {
     }
 
     /// Waits for a signal, unless one has already arrived, and returns its name.
-    pub async fn received(&mut self) -> &'static str {
+    pub async fn next_signal(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",
             _ = self.terminate.recv() => "SIGTERM",
@@ -41,22 +41,23 @@ impl Stop {
         }
     }
 
-    /// Runs `work` until it ends or a signal arrives. After a signal, `work` is cancelled and the error is the signal's name.
-    pub async fn or<T>(&mut self, work: impl Future<Output = T>) -> Result<T, &'static str> {
+    /// Runs `work` until it ends or a signal arrives. If a signal arrives first, `work` is cancelled, and the error is
+    /// the signal's name.
+    pub async fn race<T>(&mut self, work: impl Future<Output = T>) -> Result<T, &'static str> {
         tokio::select! {
             biased;
-            signal = self.received() => Err(signal),
-            done = work => Ok(done),
+            signal = self.next_signal() => Err(signal),
+            output = work => Ok(output),
         }
     }
 
     /// Runs the clean-up `work`. Gives up if another signal arrives, or after [`CLEAN_UP_TIMEOUT`].
-    pub async fn clean_up(
+    pub async fn run_clean_up(
         mut self,
         work: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
-        match tokio::time::timeout(CLEAN_UP_TIMEOUT, self.or(work)).await {
-            Ok(Ok(done)) => done,
+        match tokio::time::timeout(CLEAN_UP_TIMEOUT, self.race(work)).await {
+            Ok(Ok(output)) => output,
             Ok(Err(signal)) => {
                 bail!("{signal} again: stopped without cleaning up, pods may be left behind")
             }
@@ -70,31 +71,38 @@ impl Stop {
 
 #[cfg(test)]
 mod tests {
-    use rustix::process::{Signal as Number, getpid, kill_process};
+    use rustix::process::{Signal as RawSignal, getpid, kill_process};
 
     use super::*;
 
     #[tokio::test]
     async fn the_first_signal_cancels_the_work_and_the_second_cancels_the_clean_up() {
-        let mut stop = Stop::listen().unwrap();
-        assert_eq!(stop.or(async { 7 }).await, Ok(7));
+        let mut stop_signals = StopSignals::listen().unwrap();
+        assert_eq!(stop_signals.race(async { 7 }).await, Ok(7));
         let send_signal = async {
-            kill_process(getpid(), Number::HUP).unwrap();
+            kill_process(getpid(), RawSignal::HUP).unwrap();
             std::future::pending::<()>().await;
         };
-        assert_eq!(stop.or(send_signal).await, Err("SIGHUP"));
-        let endless = async {
-            kill_process(getpid(), Number::HUP).unwrap();
+        assert_eq!(stop_signals.race(send_signal).await, Err("SIGHUP"));
+        let endless_clean_up = async {
+            kill_process(getpid(), RawSignal::HUP).unwrap();
             std::future::pending().await
         };
-        let error = stop.clean_up(endless).await.unwrap_err().to_string();
+        let error = stop_signals
+            .run_clean_up(endless_clean_up)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("SIGHUP again"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn cleaning_up_times_out() {
-        let stop = Stop::listen().unwrap();
-        let error = stop.clean_up(std::future::pending()).await.unwrap_err();
+        let stop_signals = StopSignals::listen().unwrap();
+        let error = stop_signals
+            .run_clean_up(std::future::pending())
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains("120 s"), "{error}");
     }
 }

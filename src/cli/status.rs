@@ -18,13 +18,13 @@ use serde_json::Value;
 
 use super::access::{Access, CREDENTIALS_HINT};
 use super::client::{Client, ClientError};
-use super::output::{Output, table};
+use super::output::{OutputFormat, table};
 use super::secret_source::SecretSource;
 use super::{cost, kubeconfig};
 use crate::actors::protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
-use crate::resource::cache::nodes::eviction;
+use crate::resource::cache::nodes::termination_notice_of;
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero status                                  of the current context's cluster
@@ -50,7 +50,7 @@ pub struct StatusArgs {
     pub secret: Option<SecretSource>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    pub output: Output,
+    pub output: OutputFormat,
     /// Show this month's cost of the cloud machines instead
     #[arg(long)]
     pub cost: bool,
@@ -62,17 +62,17 @@ pub struct StatusArgs {
 struct Overview {
     #[serde(flatten)]
     cluster: ClusterStatus,
-    nodes: Vec<NodeLine>,
+    nodes: Vec<NodeSummary>,
     /// The number of pods in each phase.
     pods: BTreeMap<String, u64>,
-    /// Lines that say how pods' packets travel between machines.
+    /// The lines that name the transports (overlay, WireGuard or direct) of pod traffic between machines.
     #[serde(skip)]
     transport_lines: String,
 }
 
 /// A node, and how many pods it has.
 #[derive(Debug, Serialize)]
-struct NodeLine {
+struct NodeSummary {
     name: String,
     ready: bool,
     /// False if the node is cordoned.
@@ -83,9 +83,9 @@ struct NodeLine {
     pods: u64,
 }
 
-impl NodeLine {
+impl NodeSummary {
     /// The text of the column PLACING: `yes` if the node takes new pods, otherwise `no` with the reason.
-    fn placing(&self) -> String {
+    fn placing_text(&self) -> String {
         match (self.eviction, self.schedulable, self.ready) {
             (Some(deadline), ..) => format!("no: its machine ends at {deadline:.0}"),
             (None, false, _) => "no: cordoned".to_owned(),
@@ -102,10 +102,11 @@ impl StatusArgs {
         if self.cost {
             return cost::show(&client, self.output).await;
         }
-        let result = overview(&client).await;
+        let result = fetch_overview(&client).await;
         let overview = result.map_err(|error| {
-            let refused = error.downcast_ref::<ClientError>();
-            if refused.and_then(ClientError::code) != Some(503) {
+            // A node answers with 503 (Service Unavailable) while it knows no leader.
+            let client_error = error.downcast_ref::<ClientError>();
+            if client_error.and_then(ClientError::code) != Some(503) {
                 return error;
             }
             anyhow::anyhow!(
@@ -114,16 +115,16 @@ impl StatusArgs {
         });
         let overview = overview.with_context(|| format!("asking {}", client.address()))?;
         match self.output {
-            Output::Json => super::print(serde_json::to_string_pretty(&overview)? + "\n"),
-            Output::Table => super::print(render(&overview)),
+            OutputFormat::Json => super::print(serde_json::to_string_pretty(&overview)? + "\n"),
+            OutputFormat::Table => super::print(render(&overview)),
         }
         Ok(())
     }
 
-    /// Decides whether `server` or `kubeconfig` selects the cluster. A flag wins over an environment variable. If both
-    /// come from the environment, `server` wins. Giving both as flags is an error.
-    pub(super) fn choose_cluster(&mut self, given: &ArgMatches) -> Result<(), clap::Error> {
-        let is_flag_given = |id: &str| given.value_source(id) == Some(ValueSource::CommandLine);
+    /// Decides whether `server` or `kubeconfig` selects the cluster. A flag takes precedence over an environment
+    /// variable. If both come from the environment, `server` is used. Giving both as flags is an error.
+    pub(super) fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let is_flag_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         match (is_flag_given("server"), is_flag_given("kubeconfig")) {
             (true, true) => {
                 let problem = "--server and --kubeconfig each name a cluster: use only one of them";
@@ -161,20 +162,20 @@ impl StatusArgs {
                     credentials: None,
                 });
             }
-            let access = Access::to(&address, secret).await?;
+            let access = Access::for_address(&address, secret).await?;
             if access.credentials.is_none() {
                 bail!("no credentials for {server}: {CREDENTIALS_HINT}");
             }
             return Ok(access);
         }
         if let Some(path) = &self.kubeconfig {
-            return Access::of_kubeconfig(path).context("--kubeconfig");
+            return Access::from_kubeconfig(path).context("--kubeconfig");
         }
-        Access::without_address(secret).await
+        Access::for_default_address(secret).await
     }
 }
 
-async fn overview(client: &Client) -> anyhow::Result<Overview> {
+async fn fetch_overview(client: &Client) -> anyhow::Result<Overview> {
     let cluster = serde_json::from_value(client.get(PATH).await?).context("not a kagero API")?;
     let nodes = client.get("/api/v1/nodes").await?;
     let pods = client.get("/api/v1/pods").await?;
@@ -195,16 +196,16 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
             .filter(|pod| pod["spec"]["nodeName"] == name)
             .count() as u64
     };
-    let line = |node: &Value| {
+    let summarise_node = |node: &Value| {
         let name = node["metadata"]["name"]
             .as_str()
             .unwrap_or_default()
             .to_owned();
-        let typed: Option<Node> = serde_json::from_value(node.clone()).ok();
-        NodeLine {
+        let parsed_node: Option<Node> = serde_json::from_value(node.clone()).ok();
+        NodeSummary {
             ready: is_condition_true(node, "Ready"),
             schedulable: node["spec"]["unschedulable"] != true,
-            eviction: typed.and_then(|node| Some(eviction(&node)?.deadline)),
+            eviction: parsed_node.and_then(|node| Some(termination_notice_of(&node)?.deadline)),
             pods: count_pods_on(&name),
             name,
         }
@@ -217,7 +218,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
     Overview {
         transport_lines: ways::describe(nodes),
         cluster,
-        nodes: nodes.iter().map(line).collect(),
+        nodes: nodes.iter().map(summarise_node).collect(),
         pods: phases,
     }
 }
@@ -242,15 +243,16 @@ fn render(overview: &Overview) -> String {
     );
     let lines = [
         cluster.recovery.as_ref().map(recovery_line),
-        cluster.restore.as_deref().map(restore_line),
+        cluster.restore.as_deref().map(restore_lines),
         cluster.snapshots.as_deref().map(snapshot_line),
         cluster.room.as_deref().map(quota_line),
     ];
     for line in lines.iter().flatten() {
+        // Both `text` and `line` end with a blank line. Keep only the last blank line.
         text.truncate(text.len() - 1);
         text.push_str(line);
     }
-    let mut members = table(&[
+    let mut member_table = table(&[
         "MEMBER",
         "ROLE",
         "INCARNATION",
@@ -261,7 +263,7 @@ fn render(overview: &Overview) -> String {
         "SILENT",
     ]);
     for member in &cluster.members {
-        members.add_row([
+        member_table.add_row([
             &member.name,
             &member.role,
             &member.incarnation,
@@ -272,11 +274,11 @@ fn render(overview: &Overview) -> String {
             &format!("{} ms", member.silent_ms),
         ]);
     }
-    let mut nodes = table(&["NODE", "READY", "PODS", "PLACING"]);
+    let mut node_table = table(&["NODE", "READY", "PODS", "PLACING"]);
     for node in &overview.nodes {
         let ready = if node.ready { "yes" } else { "no" };
-        let (pods, placing) = (node.pods.to_string(), node.placing());
-        nodes.add_row([node.name.as_str(), ready, &pods, &placing]);
+        let (pods, placing) = (node.pods.to_string(), node.placing_text());
+        node_table.add_row([node.name.as_str(), ready, &pods, &placing]);
     }
     let phases = overview
         .pods
@@ -288,7 +290,7 @@ fn render(overview: &Overview) -> String {
     } else {
         phases.join(", ")
     };
-    for table in [members, nodes] {
+    for table in [member_table, node_table] {
         text.push_str(&table.trim_fmt());
         text.push_str("\n\n");
     }
@@ -310,13 +312,13 @@ fn quota_line(quota_status: &StateQuotaStatus) -> String {
         quota_bytes,
         smallest,
     } = quota_status;
-    let (used, quota) = (used_bytes >> 20, quota_bytes >> 20);
-    let full = if quota_status.is_full() {
+    let (used_mib, quota_mib) = (used_bytes >> 20, quota_bytes >> 20);
+    let full_warning = if quota_status.is_full() {
         "; FULL: writes that make it larger are refused, delete objects that are not needed"
     } else {
         ""
     };
-    format!("state {used} of {quota} MiB (--state-quota of {smallest}){full}\n\n")
+    format!("state {used_mib} of {quota_mib} MiB (--state-quota of {smallest}){full_warning}\n\n")
 }
 
 /// The line about snapshots.
@@ -339,7 +341,7 @@ fn snapshot_line(snapshots: &SnapshotStatus) -> String {
 }
 
 /// The lines about the last restore after the loss of all voters.
-fn restore_line(restore: &RestoreRecord) -> String {
+fn restore_lines(restore: &RestoreRecord) -> String {
     let RestoreRecord {
         time,
         source,
@@ -400,12 +402,12 @@ mod tests {
             since: "2026-01-01T00:00:00.5Z".parse().unwrap(),
             deadline: "2026-01-01T00:00:30.5Z".parse().unwrap(),
         };
-        let notice = json!({INCARNATION: "0a", EVICTION: notice.encode()});
+        let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
         let nodes = [
             json!({"metadata": {"name": "n1"}, "status": {"conditions": ready}}),
             json!({"metadata": {"name": "n2"}}),
             json!({"metadata": {"name": "n3"}, "spec": {"unschedulable": true}}),
-            json!({"metadata": {"name": "n4", "annotations": notice}, "spec": {"unschedulable": true}}),
+            json!({"metadata": {"name": "n4", "annotations": annotations}, "spec": {"unschedulable": true}}),
         ];
         let pods = [
             json!({"spec": {"nodeName": "n1"}, "status": {"phase": "Running"}}),
@@ -430,11 +432,11 @@ mod tests {
             "{text}"
         );
         assert!(lines.contains(&vec!["n1", "yes", "2", "yes"]), "{text}");
-        let unready = vec!["n2", "no", "0", "no:", "not", "ready"];
-        assert!(lines.contains(&unready), "{text}");
+        let not_ready_row = vec!["n2", "no", "0", "no:", "not", "ready"];
+        assert!(lines.contains(&not_ready_row), "{text}");
         assert!(text.contains("no: cordoned\n"), "{text}");
-        let end = "no: its machine ends at 2026-01-01T00:00:30Z\n";
-        assert!(text.contains(end), "{text}");
+        let eviction_text = "no: its machine ends at 2026-01-01T00:00:30Z\n";
+        assert!(text.contains(eviction_text), "{text}");
         assert!(text.ends_with("pods: 1 Pending, 2 Running\n"), "{text}");
     }
 

@@ -1,7 +1,7 @@
 //! `kagero uninstall`: removes a node from this machine, with everything that the node has created.
 //!
-//! The cluster notices that the node is gone; other nodes run its pods. Volumes on this machine's disk are lost. Backups
-//! (`--snapshots`) stay, because they belong to the cluster.
+//! The cluster notices that the node is gone, and other nodes then run its pods. Volumes on this machine's disk are
+//! lost. Backups (`--snapshots`) stay, because they belong to the cluster.
 
 mod settings;
 
@@ -32,7 +32,7 @@ Then `kubectl delete node NAME` makes the cluster forget the node.
 
 Exit codes: 0 nothing is left, 1 failed or declined, 2 bad usage.";
 
-/// The files that `deploy/install.sh` and the Debian package create.
+/// The files that `deploy/install.sh` and the Debian package create. The systemd unit must be the first one.
 const INSTALLED_FILES: [&str; 3] = [
     "/etc/systemd/system/kagero.service",
     "/etc/kagero",
@@ -70,37 +70,37 @@ impl UninstallArgs {
         // Read the configuration first, because the following steps delete it.
         let configured_node = configured_node()?;
         stop_service()?;
-        for directories in nodes(configured_node.as_ref()) {
+        for directories in local_nodes(configured_node.as_ref()) {
             let path_text = directories.run_dir.display();
-            let containers = clear_node(&directories).await;
-            let containers = containers
-                .with_context(|| format!("removing the pods of the node in {path_text}"))?;
+            let result = remove_pods_and_mounts(&directories).await;
+            let container_count =
+                result.with_context(|| format!("removing the pods of the node in {path_text}"))?;
             print_stderr(format_args!(
-                "removed the node in {path_text} and {containers} containers"
+                "removed the node in {path_text} and {container_count} containers"
             ));
         }
-        let mut remaining = Vec::new();
+        let mut leftover_messages = Vec::new();
         for directory in configured_node.iter().flat_map(custom_directories) {
-            remaining.extend(remove_if_node_owned(directory)?);
+            leftover_messages.extend(remove_if_node_owned(directory)?);
         }
-        for text in &remaining {
-            print_stderr(format_args!("{text}"));
+        for message in &leftover_messages {
+            print_stderr(format_args!("{message}"));
         }
-        let is_package = Path::new(PACKAGE_FILE_LIST).exists();
+        let is_package_installed = Path::new(PACKAGE_FILE_LIST).exists();
         for path in [RUN_DIR, DATA_DIR].into_iter().chain(INSTALLED_FILES) {
-            if remove(Path::new(path))? {
+            if remove_path(Path::new(path))? {
                 print_stderr(format_args!("removed {path}"));
             }
         }
         // Make systemd forget the removed unit. On a machine without systemd this call fails, which is fine.
         let _ = systemctl(&["daemon-reload"]);
-        if is_package {
+        if is_package_installed {
             let purged = Command::new("dpkg").args(["--purge", "kagero"]).status();
             if !purged.is_ok_and(|status| status.success()) {
                 bail!("cannot remove the Debian package with the program: try `apt purge kagero`");
             }
         }
-        if !remaining.is_empty() {
+        if !leftover_messages.is_empty() {
             bail!("not everything was removed; the lines above say what is left");
         }
         Ok(())
@@ -120,6 +120,7 @@ fn stop_service() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs `systemctl`, and returns whether it succeeded.
 fn systemctl(arguments: &[&str]) -> bool {
     let status = Command::new("systemctl").args(arguments).status();
     status.is_ok_and(|status| status.success())
@@ -127,19 +128,20 @@ fn systemctl(arguments: &[&str]) -> bool {
 
 /// The node's directories that are outside the default locations [`RUN_DIR`] and [`DATA_DIR`].
 fn custom_directories(node: &RuntimeOptions) -> impl Iterator<Item = &Path> {
-    let all = [&node.run_dir, &node.data_dir, &node.image_dir];
-    let all = all.into_iter().map(PathBuf::as_path);
-    all.filter(|path| !path.starts_with(RUN_DIR) && !path.starts_with(DATA_DIR))
+    let paths = [&node.run_dir, &node.data_dir, &node.image_dir];
+    let paths = paths.into_iter().map(PathBuf::as_path);
+    paths.filter(|path| !path.starts_with(RUN_DIR) && !path.starts_with(DATA_DIR))
 }
 
 /// The directories of each node on this machine: first the configured node, then the nodes in the default locations.
-fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
+fn local_nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
     let entries = [RUN_DIR, DATA_DIR]
         .iter()
         .filter_map(|root| fs::read_dir(root).ok());
     let folders = entries.flatten().flatten();
     let folders = folders.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let names = folders.filter_map(|entry| entry.file_name().into_string().ok());
+    // Each folder is named after a node, except the default `--image-dir`.
     let mut names: Vec<_> = names.filter(|name| name != "images").collect();
     names.sort();
     names.dedup();
@@ -152,38 +154,39 @@ fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
         over_ipv6: false,
         reserved_memory_bytes: 0,
     });
-    let is_unconfigured = |node: &RuntimeOptions| {
+    let is_other_node = |node: &RuntimeOptions| {
         configured_node
-            .is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)
+            .is_none_or(|other| other.run_dir != node.run_dir && other.data_dir != node.data_dir)
     };
-    let has_run = |node: &&RuntimeOptions| node.run_dir.exists() || node.data_dir.exists();
-    let own = configured_node.filter(has_run).cloned();
-    own.into_iter()
-        .chain(default_nodes.filter(is_unconfigured))
+    let has_directories = |node: &&RuntimeOptions| node.run_dir.exists() || node.data_dir.exists();
+    let existing_configured_node = configured_node.filter(has_directories).cloned();
+    existing_configured_node
+        .into_iter()
+        .chain(default_nodes.filter(is_other_node))
         .collect()
 }
 
 /// Removes a node's pods and their kernel resources. Returns how many containers there were.
-async fn clear_node(directories: &RuntimeOptions) -> anyhow::Result<usize> {
+async fn remove_pods_and_mounts(directories: &RuntimeOptions) -> anyhow::Result<usize> {
     fs::create_dir_all(&directories.run_dir)?;
     let _lock = directories.lock_run_dir()?;
     // Volumes are unmounted even if no runtime works any more. Otherwise, removing the directories would delete their data.
     let volumes = VolumeStore::new(&directories.run_dir, &directories.data_dir);
-    let mut containers = 0;
+    let mut container_count = 0;
     for choice in [RuntimeChoice::Kagero, RuntimeChoice::Docker] {
         // If a runtime does not work on this machine, the node has no pods in it.
         let Ok(runtime) = edges::runtime(choice, directories).await else {
             continue;
         };
-        containers += leftovers::remove_pods(&*runtime).await?;
+        container_count += leftovers::remove_pods(&*runtime).await?;
         runtime.retire().await?;
     }
     volumes.unmount_all().await?;
-    Ok(containers)
+    Ok(container_count)
 }
 
-/// Removes a file or a folder. Returns whether it was there.
-fn remove(path: &Path) -> anyhow::Result<bool> {
+/// Removes a file or a folder. Returns whether it existed.
+fn remove_path(path: &Path) -> anyhow::Result<bool> {
     let removed = if path.is_dir() {
         fs::remove_dir_all(path)
     } else {

@@ -9,7 +9,7 @@ use actix_web::{App, HttpResponse, HttpServer, web as routes};
 /// Runs the server until SIGTERM. The server listens on all addresses, with IPv6 if the host has IPv6, and prints the
 /// addresses. With port 0, the kernel picks a free port.
 pub async fn web(port: u16) -> io::Result<()> {
-    let name = name();
+    let name = pod_name();
     let server = HttpServer::new(move || {
         let name = name.clone();
         App::new().default_service(routes::to(move || {
@@ -28,19 +28,19 @@ pub async fn web(port: u16) -> io::Result<()> {
 /// Returns `::`, which also accepts IPv4 connections. On a host without IPv6, where `if_inet6` is missing, returns
 /// `0.0.0.0`.
 fn bind_addresses(port: u16) -> Vec<SocketAddr> {
-    let any: IpAddr = if std::path::Path::new("/proc/net/if_inet6").exists() {
+    let wildcard: IpAddr = if std::path::Path::new("/proc/net/if_inet6").exists() {
         Ipv6Addr::UNSPECIFIED.into()
     } else {
         Ipv4Addr::UNSPECIFIED.into()
     };
-    vec![SocketAddr::new(any, port)]
+    vec![SocketAddr::new(wildcard, port)]
 }
 
-/// The pod's name (`HOSTNAME`), or else the host's.
-fn name() -> String {
-    let host = || {
+/// The pod's name (`HOSTNAME`), or else the host name.
+fn pod_name() -> String {
+    let host_name = || {
         let system = rustix::system::uname();
         system.nodename().to_string_lossy().into_owned()
     };
-    std::env::var("HOSTNAME").unwrap_or_else(|_| host())
+    std::env::var("HOSTNAME").unwrap_or_else(|_| host_name())
 }

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use crate::oci::Config;
 use crate::processes::Process;
 
-/// File names in a container's directory.
+// The names of the files and directories in the table above.
 pub(crate) const CONFIG: &str = "config.json";
 pub(crate) const PLAN: &str = "plan.json";
 pub(crate) const GROUP: &str = "group.json";
@@ -36,13 +36,15 @@ pub(crate) const LAYERS: &str = "layers";
 pub(crate) const UPPER: &str = "upper";
 pub(crate) const WORK: &str = "work";
 
-/// How to mount the container's root file system. `config.json` has no place for this information.
+/// The content of `plan.json`: the settings for which `config.json` has no fields. Most of them say how to mount the
+/// container's root file system.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
     /// Unpacked layers, lowest first.
     pub(crate) layers: Vec<PathBuf>,
-    /// The `subPath` mounts. A mount's number is the name of its directory in [`crate::config::VOLUMES`].
-    pub(crate) volumes: Vec<Volume>,
+    /// The `subPath` mounts. Each mount's `number` is its index in the container's list of mounts, and is the name of
+    /// its directory in [`crate::config::VOLUMES`].
+    pub(crate) volumes: Vec<SubPathVolume>,
     /// Images that are mounted as volumes.
     #[serde(default)]
     pub(crate) images: Vec<ImageVolume>,
@@ -50,21 +52,21 @@ pub(crate) struct Plan {
     pub(crate) devices: bool,
     /// The host uid that root in the container maps to.
     pub(crate) root_user: u32,
-    /// The container's standard input is a named pipe.
+    /// Whether the container's standard input is a named pipe.
     pub(crate) stdin: bool,
     /// The external OCI runtime that runs the container, if any.
     pub(crate) runtime: Option<PathBuf>,
 }
 
-/// See [`crate::MountSource::Below`].
+/// A `subPath` mount. See [`crate::MountSource::SubPath`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Volume {
+pub(crate) struct SubPathVolume {
     pub(crate) number: usize,
     pub(crate) directory: PathBuf,
     pub(crate) path: PathBuf,
 }
 
-/// See [`crate::MountSource::Image`].
+/// An image that is mounted as a volume. See [`crate::MountSource::Image`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageVolume {
     pub(crate) number: usize,
@@ -72,23 +74,23 @@ pub(crate) struct ImageVolume {
     pub(crate) path: PathBuf,
 }
 
-/// The first process of a running container.
+/// The content of `process.json`: the first process of a container that has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Running {
+pub(crate) struct StartRecord {
     pub(crate) process: Process,
     pub(crate) started_at: Timestamp,
 }
 
-/// How a container ended.
+/// The content of `exit.json`: how a container ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub(crate) struct ExitRecord {
     /// The exit code, or 128 + signal number if a signal ended the container. `None` if it is unknown because the
     /// keeper had died.
     pub(crate) code: Option<i32>,
     pub(crate) finished_at: Timestamp,
 }
 
-/// Reads a file of the bundle; `None` if it is not there.
+/// Reads a file of the bundle; `None` if the file does not exist.
 pub(crate) fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
     match fs::read(directory.join(name)) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
@@ -125,8 +127,7 @@ pub(crate) fn write_reserved(
     let mut text = serde_json::to_vec(value)?;
     // Pad with spaces, which JSON allows, to overwrite the rest of the reserved file.
     text.resize(text.len().max(RESERVED_BYTES), b' ');
-    let mut file = fs::OpenOptions::new();
-    let mut file = file
+    let mut file = fs::OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(false)
@@ -135,8 +136,8 @@ pub(crate) fn write_reserved(
     fs::rename(temporary, directory.join(name))
 }
 
-/// Removes a container's directory. It is safe to kill the agent during the removal. The next agent then finds either
-/// the container in its old state, or a directory without `config.json`, which that agent removes.
+/// Removes a container's directory. It is safe to kill the agent during the removal. After a restart, the agent either
+/// finds the container in its old state, or finds a directory without `config.json` and removes it.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     let ignore_not_found = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -151,9 +152,9 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
 
 /// Reads a container's `config.json` and `plan.json`. Fails if either is missing.
 pub(crate) fn read_config_and_plan(directory: &Path) -> io::Result<(Config, Plan)> {
-    let missing = |name| io::Error::new(io::ErrorKind::NotFound, format!("no {name}"));
-    let config = read(directory, CONFIG)?.ok_or_else(|| missing(CONFIG))?;
-    let plan = read(directory, PLAN)?.ok_or_else(|| missing(PLAN))?;
+    let not_found_error = |name| io::Error::new(io::ErrorKind::NotFound, format!("no {name}"));
+    let config = read(directory, CONFIG)?.ok_or_else(|| not_found_error(CONFIG))?;
+    let plan = read(directory, PLAN)?.ok_or_else(|| not_found_error(PLAN))?;
     Ok((config, plan))
 }
 

@@ -48,7 +48,7 @@ const NAMES: [&str; 41] = [
 ];
 
 /// Docker's default capabilities.
-const DEFAULT: [&str; 14] = [
+const DEFAULT_NAMES: [&str; 14] = [
     "CHOWN",
     "DAC_OVERRIDE",
     "FOWNER",
@@ -71,13 +71,13 @@ const DEFAULT: [&str; 14] = [
 pub struct UnknownCapability(pub String);
 
 /// The number of a capability. The name may be given with or without `CAP_`.
-pub(crate) fn number(name: &str) -> Result<u8, UnknownCapability> {
-    let bare = name.strip_prefix("CAP_").unwrap_or(name);
-    let index = NAMES.iter().position(|known| *known == bare);
-    let unknown = || UnknownCapability(name.to_owned());
+pub(crate) fn number_of(name: &str) -> Result<u8, UnknownCapability> {
+    let short_name = name.strip_prefix("CAP_").unwrap_or(name);
+    let index = NAMES.iter().position(|candidate| *candidate == short_name);
+    let unknown_error = || UnknownCapability(name.to_owned());
     index
         .and_then(|index| index.try_into().ok())
-        .ok_or_else(unknown)
+        .ok_or_else(unknown_error)
 }
 
 /// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in Docker, a name takes precedence over
@@ -88,23 +88,23 @@ pub(crate) fn granted(
     add: &[String],
     drop: &[String],
 ) -> Result<Vec<String>, UnknownCapability> {
-    let all = || NAMES.iter().copied().collect::<BTreeSet<_>>();
+    let all_names = || NAMES.iter().copied().collect::<BTreeSet<_>>();
     if privileged {
         return Ok(NAMES.iter().map(|name| format!("CAP_{name}")).collect());
     }
     let resolve_names = |names: &[String]| -> Result<BTreeSet<&str>, UnknownCapability> {
         let names = names.iter().filter(|name| !is_all(name));
         names
-            .map(|name| number(name).map(|number| NAMES[usize::from(number)]))
+            .map(|name| number_of(name).map(|number| NAMES[usize::from(number)]))
             .collect()
     };
     let (added, dropped) = (resolve_names(add)?, resolve_names(drop)?);
     let mut granted = if add.iter().any(|name| is_all(name)) {
-        all()
+        all_names()
     } else if drop.iter().any(|name| is_all(name)) {
         BTreeSet::new()
     } else {
-        DEFAULT.into_iter().collect()
+        DEFAULT_NAMES.into_iter().collect()
     };
     granted.retain(|name| !dropped.contains(name));
     granted.extend(added);
@@ -120,17 +120,17 @@ fn is_all(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn texts(names: &[&str]) -> Vec<String> {
+    fn strings(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
     #[test]
     fn capabilities_are_added_and_dropped() {
-        let granted = |add: &[&str], drop: &[&str]| granted(false, &texts(add), &texts(drop));
+        let granted = |add: &[&str], drop: &[&str]| granted(false, &strings(add), &strings(drop));
         assert_eq!(granted(&[], &[]).unwrap().len(), 14);
         assert_eq!(
             granted(&["CAP_NET_ADMIN"], &["ALL"]),
-            Ok(texts(&["CAP_NET_ADMIN"]))
+            Ok(strings(&["CAP_NET_ADMIN"]))
         );
         assert_eq!(granted(&["ALL"], &["SYS_ADMIN"]).unwrap().len(), 40);
         assert_eq!(

@@ -1,10 +1,12 @@
-//! A container's cgroup: limits, usage, OOM kills. For cgroup v1, v2 and hybrid (v1 with an empty v2 tree beside it).
+//! A container's cgroup: its limits, its resource usage and its OOM kills. Supports cgroup v1, v2 and the hybrid layout
+//! (v1 with an empty v2 tree beside it).
 //!
 //! The cgroups are directly below the root of the hierarchy (`/kagero/NODE/…`), not below the systemd service of the
 //! node's agent. So the service needs no `Delegate=yes`, and containers keep running when systemd stops the service.
 //!
-//! In cgroup v2, a cgroup that has processes cannot enable controllers for its children. So the keeper (the parent
-//! process of all containers) does not run in the containers' parent cgroup, but in a leaf cgroup ([`KEEPER`]).
+//! In cgroup v2, a cgroup that has processes cannot enable controllers for its children. For that reason, the keeper
+//! (the parent process of all containers) does not run in the containers' parent cgroup, but in a leaf cgroup
+//! ([`KEEPER_CGROUP`]).
 
 use std::fs;
 use std::io;
@@ -18,7 +20,7 @@ use crate::oci::Resources;
 use crate::{config, description, devices};
 
 /// The mount point of the cgroup file system.
-const HIERARCHY: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The cgroup v1 controllers in which a container gets a cgroup.
 const CONTROLLERS: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "devices"];
 /// How long a cgroup may stay busy after its last process has ended. The kernel first notifies the parent of an ended
@@ -29,21 +31,23 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The resource usage of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Processor time so far, nanoseconds.
+    /// The total CPU time used, in nanoseconds.
     pub cpu_nanos: u64,
     /// Memory in bytes, without the reclaimable file cache (the kubelet's working set).
     pub memory_bytes: u64,
-    /// Processes and threads.
+    /// The number of processes and threads.
     pub pids: u64,
 }
 
-/// Limits all processes in and below a cgroup together, e.g. in [`Settings::cgroup`](crate::Settings::cgroup) or its
-/// parent. Creates the cgroup if it is missing. Limits that are `None` stay unchanged.
+/// Sets shared limits for all processes in a cgroup and its descendants. `path` is, for example,
+/// [`Settings::cgroup`](crate::Settings::cgroup) or its parent. Creates the cgroup if it is missing. Limits that are
+/// `None` stay unchanged.
 ///
 /// If a limit cannot be set, e.g. because the kernel lacks its controller, the others are still set, and the first error
 /// is returned.
 pub fn limit_cgroup(path: &str, limits: &description::Resources) -> Result<(), Error> {
-    let limits = config::resources(limits, true);
+    let allow_all_devices = true;
+    let limits = config::oci_resources(limits, allow_all_devices);
     let cpu = limits.cpu.map(|cpu| Resources {
         cpu: Some(cpu),
         ..Resources::default()
@@ -59,21 +63,21 @@ pub fn limit_cgroup(path: &str, limits: &description::Resources) -> Result<(), E
     let mut result = Ok(());
     for (controller, limit) in [("cpu", cpu), ("memory", memory), ("pids", pids)] {
         let Some(limit) = limit else { continue };
-        let limited = create_with_controller(path, controller)
+        let limit_result = create_with_controller(path, controller)
             .and_then(|()| Cgroup::at(path).set_limits(&limit))
             .context(|| format!("cannot use the {controller} controller for the cgroup {path}"));
-        result = result.and(limited);
+        result = result.and(limit_result);
     }
     result
 }
 
 /// Creates a cgroup in which this controller works, whether or not the other controllers exist.
 fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
-    if let Cgroup::V2(group) = Cgroup::at(path) {
-        fs::create_dir_all(&group)?;
-        return enable_controllers(&group, &[controller]);
+    if let Cgroup::V2(cgroup_dir) = Cgroup::at(path) {
+        fs::create_dir_all(&cgroup_dir)?;
+        return enable_controllers(&cgroup_dir, &[controller]);
     }
-    let tree = Path::new(HIERARCHY).join(controller);
+    let tree = Path::new(CGROUP_ROOT).join(controller);
     // Without this check, a missing tree would be created as plain files, which limit nothing.
     if !tree.join("cgroup.procs").exists() {
         return Err(io::Error::other("it is not mounted"));
@@ -81,7 +85,7 @@ fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
     fs::create_dir_all(tree.join(path.trim_start_matches('/')))
 }
 
-/// One container's cgroup, which need not exist.
+/// The directories of a cgroup. They need not exist yet.
 #[derive(Clone, Debug)]
 pub(crate) enum Cgroup {
     /// A directory in each controller's tree, in the order of [`CONTROLLERS`].
@@ -90,6 +94,7 @@ pub(crate) enum Cgroup {
     V2(PathBuf),
 }
 
+/// Writes a value to a cgroup's file. An error names the file and the value.
 fn write(file: PathBuf, value: &str) -> io::Result<()> {
     fs::write(&file, value).map_err(|error| {
         io::Error::new(
@@ -100,7 +105,7 @@ fn write(file: PathBuf, value: &str) -> io::Result<()> {
 }
 
 /// The number after `name` in a file of `name number` lines.
-fn field(text: &str, name: &str) -> Option<u64> {
+fn parse_field(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.find(|(key, _)| *key == name)?.1.trim().parse().ok()
 }
@@ -113,7 +118,7 @@ impl Cgroup {
     /// The cgroup at `path`. The path starts at the root of the hierarchy, e.g. `/kagero/web`.
     pub(crate) fn at(path: &str) -> Self {
         let path = path.trim_start_matches('/');
-        let root = Path::new(HIERARCHY);
+        let root = Path::new(CGROUP_ROOT);
         if root.join("cgroup.controllers").exists() {
             Self::V2(root.join(path))
         } else {
@@ -128,18 +133,18 @@ impl Cgroup {
         }
     }
 
-    /// Creates the group with these limits, or updates the limits if the group exists.
+    /// Creates the cgroup with these limits, or updates the limits if the cgroup exists.
     pub(crate) fn create(&self, limits: &Resources) -> io::Result<()> {
         for directory in self.directories() {
             fs::create_dir_all(directory)?;
         }
-        if let Self::V2(group) = self {
-            enable_controllers(group, &["cpu", "memory", "pids"])?;
+        if let Self::V2(cgroup_dir) = self {
+            enable_controllers(cgroup_dir, &["cpu", "memory", "pids"])?;
         }
         self.set_limits(limits)
     }
 
-    /// Sets limits of the group. Limits that are `None` stay unchanged.
+    /// Sets the cgroup's limits. Limits that are `None` stay unchanged.
     pub(crate) fn set_limits(&self, limits: &Resources) -> io::Result<()> {
         let restricts_devices = limits.devices.iter().any(|rule| !rule.allow);
         match self {
@@ -164,19 +169,19 @@ impl Cgroup {
                     devices::limit_v1(devices)?;
                 }
             }
-            Self::V2(group) => {
+            Self::V2(cgroup_dir) => {
                 for (file, value) in v2_settings(limits) {
-                    write(group.join(file), &value)?;
+                    write(cgroup_dir.join(file), &value)?;
                 }
                 if restricts_devices {
-                    devices::limit_v2(group)?;
+                    devices::limit_v2(cgroup_dir)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Moves the calling process into the group.
+    /// Moves the calling process into the cgroup. In `cgroup.procs`, the pid 0 stands for the writing process.
     pub(crate) fn enter(&self) -> io::Result<()> {
         for directory in self.directories() {
             write(directory.join("cgroup.procs"), "0")?;
@@ -184,9 +189,9 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Returns the group's resource usage; `None` if the group no longer exists.
+    /// Returns the cgroup's resource usage; `None` if the cgroup no longer exists.
     pub(crate) fn usage(&self) -> Option<Usage> {
-        let (cpu_nanos, memory, total, inactive, pids) = match self {
+        let (cpu_nanos, memory_dir, usage_file, inactive_key, pids_dir) = match self {
             Self::V1([_, cpuacct, memory, pids, _]) => {
                 let nanos = read_number(&cpuacct.join("cpuacct.usage"))?;
                 (
@@ -197,35 +202,41 @@ impl Cgroup {
                     pids,
                 )
             }
-            Self::V2(group) => {
-                let stat = fs::read_to_string(group.join("cpu.stat")).ok()?;
-                let nanos = field(&stat, "usage_usec")? * 1_000;
-                (nanos, group, "memory.current", "inactive_file", group)
+            Self::V2(cgroup_dir) => {
+                let stat = fs::read_to_string(cgroup_dir.join("cpu.stat")).ok()?;
+                let nanos = parse_field(&stat, "usage_usec")? * 1_000;
+                (
+                    nanos,
+                    cgroup_dir,
+                    "memory.current",
+                    "inactive_file",
+                    cgroup_dir,
+                )
             }
         };
-        let stat = fs::read_to_string(memory.join("memory.stat")).ok()?;
-        let inactive = field(&stat, inactive).unwrap_or(0);
+        let stat = fs::read_to_string(memory_dir.join("memory.stat")).ok()?;
+        let inactive_bytes = parse_field(&stat, inactive_key).unwrap_or(0);
         Some(Usage {
             cpu_nanos,
-            memory_bytes: read_number(&memory.join(total))?.saturating_sub(inactive),
-            pids: read_number(&pids.join("pids.current"))?,
+            memory_bytes: read_number(&memory_dir.join(usage_file))?.saturating_sub(inactive_bytes),
+            pids: read_number(&pids_dir.join("pids.current"))?,
         })
     }
 
-    /// Whether the kernel's OOM killer has killed a process in the group.
-    pub(crate) fn was_out_of_memory(&self) -> bool {
+    /// Whether the kernel's OOM killer has killed a process in the cgroup.
+    pub(crate) fn had_oom_kill(&self) -> bool {
         let events = match self {
             Self::V1([_, _, memory, ..]) => memory.join("memory.oom_control"),
-            Self::V2(group) => group.join("memory.events"),
+            Self::V2(cgroup_dir) => cgroup_dir.join("memory.events"),
         };
         let text = fs::read_to_string(events).unwrap_or_default();
-        field(&text, "oom_kill").is_some_and(|kills| kills > 0)
+        parse_field(&text, "oom_kill").is_some_and(|kills| kills > 0)
     }
 
-    /// Kills all processes in the group.
+    /// Kills all processes in the cgroup.
     pub(crate) fn kill(&self) {
         for directory in self.directories() {
-            // Since Linux 5.14, `cgroup.kill` kills a whole v2 group at once. Otherwise kill each listed process.
+            // Since Linux 5.14, `cgroup.kill` kills a whole v2 cgroup at once. Otherwise kill each listed process.
             if fs::write(directory.join("cgroup.kill"), "1").is_ok() {
                 continue;
             }
@@ -241,11 +252,11 @@ impl Cgroup {
     }
 
     /// Removes the cgroup, unless it still has child cgroups.
-    pub(crate) fn remove_if_empty(&self) -> io::Result<()> {
-        for group in self.directories() {
-            let mut entries = fs::read_dir(group).into_iter().flatten().flatten();
+    pub(crate) fn remove_if_childless(&self) -> io::Result<()> {
+        for cgroup_dir in self.directories() {
+            let mut entries = fs::read_dir(cgroup_dir).into_iter().flatten().flatten();
             if !entries.any(|entry| entry.path().is_dir()) {
-                remove(group)?;
+                remove_directory(cgroup_dir)?;
             }
         }
         Ok(())
@@ -255,19 +266,19 @@ impl Cgroup {
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.directories()
             .iter()
-            .try_for_each(|group| remove(group))
+            .try_for_each(|cgroup_dir| remove_directory(cgroup_dir))
     }
 }
 
 /// The name of the keeper's cgroup, a sibling of the containers' cgroups. The name cannot collide with a container's
 /// id, because ids cannot begin with a dot.
-const KEEPER: &str = ".keeper";
-/// Trees in which systemd finds a service's processes.
+const KEEPER_CGROUP: &str = ".keeper";
+/// The cgroup v1 and hybrid trees that systemd uses to track the processes of a service.
 const SYSTEMD_TREES: [&str; 2] = ["systemd", "unified"];
 
 /// The directories of all cgroup trees. With cgroup v1, the result includes the [`SYSTEMD_TREES`].
 fn trees() -> io::Result<Vec<PathBuf>> {
-    let root = Path::new(HIERARCHY);
+    let root = Path::new(CGROUP_ROOT);
     if root.join("cgroup.controllers").exists() {
         return Ok(vec![root.to_owned()]);
     }
@@ -287,15 +298,16 @@ fn trees() -> io::Result<Vec<PathBuf>> {
 pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
     for tree in trees()? {
-        // Skip all other trees. A new cpuset cgroup would refuse the process, and Kagero sets no limits in the rest.
+        // Use only the trees of `CONTROLLERS` and of systemd. Kagero sets no limits in the other trees, and a new
+        // cpuset cgroup would refuse the process.
         let is_needed = CONTROLLERS
             .iter()
             .chain(&SYSTEMD_TREES)
             .any(|name| tree.ends_with(name));
-        if is_needed || tree == Path::new(HIERARCHY) {
-            let group = tree.join(parent).join(KEEPER);
-            fs::create_dir_all(&group)?;
-            write(group.join("cgroup.procs"), "0")?;
+        if is_needed || tree == Path::new(CGROUP_ROOT) {
+            let cgroup_dir = tree.join(parent).join(KEEPER_CGROUP);
+            fs::create_dir_all(&cgroup_dir)?;
+            write(cgroup_dir.join("cgroup.procs"), "0")?;
         }
     }
     Ok(())
@@ -306,17 +318,17 @@ pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
 pub(crate) fn remove_all(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
     for tree in trees()? {
-        remove(&tree.join(parent).join(KEEPER))?;
-        remove(&tree.join(parent))?;
+        remove_directory(&tree.join(parent).join(KEEPER_CGROUP))?;
+        remove_directory(&tree.join(parent))?;
     }
     Ok(())
 }
 
-/// Removes a group whose processes have ended.
-fn remove(group: &Path) -> io::Result<()> {
+/// Removes the directory of a cgroup whose processes have ended. Retries for up to [`BUSY_TIMEOUT`].
+fn remove_directory(cgroup_dir: &Path) -> io::Result<()> {
     let mut waited = Duration::ZERO;
     loop {
-        match fs::remove_dir(group) {
+        match fs::remove_dir(cgroup_dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && waited < BUSY_TIMEOUT => {
                 std::thread::sleep(BUSY_POLL_INTERVAL);
@@ -327,10 +339,10 @@ fn remove(group: &Path) -> io::Result<()> {
     }
 }
 
-/// Enables the controllers in `cgroup.subtree_control` of every ancestor of `group`, as cgroup v2 requires.
-fn enable_controllers(group: &Path, controllers: &[&str]) -> io::Result<()> {
-    let root = Path::new(HIERARCHY);
-    let mut ancestors: Vec<&Path> = group
+/// Enables the controllers in `cgroup.subtree_control` of every ancestor of `cgroup_dir`, as cgroup v2 requires.
+fn enable_controllers(cgroup_dir: &Path, controllers: &[&str]) -> io::Result<()> {
+    let root = Path::new(CGROUP_ROOT);
+    let mut ancestors: Vec<&Path> = cgroup_dir
         .ancestors()
         .skip(1)
         .take_while(|directory| directory.starts_with(root))
@@ -404,13 +416,13 @@ mod tests {
         write("memory.stat", "anon 1\ninactive_file 300\n");
         write("memory.events", "oom 1\noom_kill 1\n");
         write("pids.current", "3\n");
-        let group = Cgroup::V2(directory.path().to_owned());
+        let cgroup = Cgroup::V2(directory.path().to_owned());
         let expected = Usage {
             cpu_nanos: 1_500_000,
             memory_bytes: 700,
             pids: 3,
         };
-        assert_eq!(group.usage(), Some(expected));
-        assert!(group.was_out_of_memory());
+        assert_eq!(cgroup.usage(), Some(expected));
+        assert!(cgroup.had_oom_kill());
     }
 }

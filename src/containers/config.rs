@@ -17,10 +17,13 @@ use crate::seccomp;
 use crate::users::User;
 
 /// The value of `PATH` if the image sets none. Docker uses the same value.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The soft and hard limit of open files, as in systemd and Docker 25 or newer. Higher limits slow down programs that
 /// close every possible file descriptor.
-const OPEN_FILES_LIMITS: (u64, u64) = (1_024, 524_288);
+const OPEN_FILES_SOFT_LIMIT: u64 = 1_024;
+const OPEN_FILES_HARD_LIMIT: u64 = 524_288;
+/// The kernel's default for `cpu.shares`.
+const CPU_SHARES_DEFAULT: u64 = 1_024;
 /// Kernel files that reveal information about the host. They are hidden from containers, as under Docker.
 const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
@@ -51,7 +54,7 @@ pub enum ConfigError {
     /// Neither the description nor the image name a program.
     #[error("no command is given, and the image has none")]
     NoCommand,
-    /// A path that must start with `/`.
+    /// A path is relative, but must start with `/`.
     #[error("{what} {path:?} is not absolute")]
     Relative {
         /// What the path is for.
@@ -65,7 +68,7 @@ pub enum ConfigError {
     /// See [`UnknownCapability`].
     #[error(transparent)]
     Capability(#[from] UnknownCapability),
-    /// A setting that would change the host.
+    /// A sysctl would affect the host, and not only the container's namespaces.
     #[error("sysctl {0:?} is not the container's own: it would change the host")]
     Sysctl(String),
     /// A name or value contains a NUL byte, at which the kernel would truncate it.
@@ -74,25 +77,25 @@ pub enum ConfigError {
 }
 
 /// The name of the root file system's mount point in a container's directory.
-pub(crate) const ROOT: &str = "rootfs";
-/// The directory where mounts of [`MountSource::Below`] and [`MountSource::Image`] are prepared. Each mount has an
+pub(crate) const ROOTFS_DIR: &str = "rootfs";
+/// The directory where mounts of [`MountSource::SubPath`] and [`MountSource::Image`] are prepared. Each mount has an
 /// entry there, whose name is the mount's index in the list of mounts.
 pub(crate) const VOLUMES: &str = "volumes";
 
 /// The annotation that holds the image's stop signal (image-spec, `conversion.md`).
-pub(crate) const STOP_SIGNAL: &str = "org.opencontainers.image.stopSignal";
+pub(crate) const STOP_SIGNAL_ANNOTATION: &str = "org.opencontainers.image.stopSignal";
 
 /// The paths of a container on the host: its directory and its cgroup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ContainerPaths<'a> {
-    /// The container's directory, which contains [`ROOT`] and [`VOLUMES`].
+    /// The container's directory, which contains [`ROOTFS_DIR`] and [`VOLUMES`].
     pub(crate) directory: &'a Path,
     /// The path of the container's cgroup, starting at the root of the hierarchy.
     pub(crate) cgroup: &'a str,
 }
 
-/// Makes the configuration of a container.
-pub(crate) fn config(
+/// Generates the content of a container's `config.json`.
+pub(crate) fn generate(
     image: &ImageConfig,
     description: &ContainerDescription,
     user: &User,
@@ -131,15 +134,15 @@ pub(crate) fn config(
             },
             rlimits: vec![Rlimit {
                 kind: "RLIMIT_NOFILE".to_owned(),
-                soft: OPEN_FILES_LIMITS.0,
-                hard: OPEN_FILES_LIMITS.1,
+                soft: OPEN_FILES_SOFT_LIMIT,
+                hard: OPEN_FILES_HARD_LIMIT,
             }],
             no_new_privileges: description.no_new_privileges,
             oom_score_adj: description.oom_score,
             apparmor_profile: description.app_armor.clone().filter(|_| is_confined),
         },
         root: Root {
-            path: container_paths.directory.join(ROOT),
+            path: container_paths.directory.join(ROOTFS_DIR),
             readonly: description.read_only_root,
         },
         // Set the host name only in a new UTS namespace. An existing namespace already has a host name.
@@ -152,7 +155,7 @@ pub(crate) fn config(
         linux: Linux {
             namespaces: namespaces(description),
             cgroups_path: container_paths.cgroup.to_owned(),
-            resources: resources(&description.resources, description.privileged),
+            resources: oci_resources(&description.resources, description.privileged),
             sysctl: description.sysctls.clone(),
             seccomp: has_seccomp.then(|| seccomp::default_profile(&granted)),
             masked_paths: paths_if_confined(&MASKED_PATHS),
@@ -167,7 +170,7 @@ fn annotations(
 ) -> BTreeMap<String, String> {
     let mut annotations = description.labels.clone();
     if !image.stop_signal.is_empty() {
-        annotations.insert(STOP_SIGNAL.to_owned(), image.stop_signal.clone());
+        annotations.insert(STOP_SIGNAL_ANNOTATION.to_owned(), image.stop_signal.clone());
     }
     annotations
 }
@@ -201,7 +204,7 @@ fn environment(
     description: &ContainerDescription,
     home: &str,
 ) -> Result<Vec<String>, ConfigError> {
-    let mut variables: Vec<(String, String)> = vec![("PATH".to_owned(), PATH.to_owned())];
+    let mut variables: Vec<(String, String)> = vec![("PATH".to_owned(), PATH_DEFAULT.to_owned())];
     if let Some(hostname) = &description.hostname {
         variables.push(("HOSTNAME".to_owned(), hostname.clone()));
     }
@@ -209,8 +212,8 @@ fn environment(
         variables.push(("TERM".to_owned(), "xterm".to_owned()));
     }
     variables.push(("HOME".to_owned(), home.to_owned()));
-    let defaults = image.env.iter();
-    variables.extend(defaults.map(|variable| {
+    let image_variables = image.env.iter();
+    variables.extend(image_variables.map(|variable| {
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         (name.to_owned(), value.to_owned())
     }));
@@ -232,7 +235,7 @@ fn environment(
         .collect())
 }
 
-fn absolute(what: &'static str, path: &str) -> Result<String, ConfigError> {
+fn require_absolute(what: &'static str, path: &str) -> Result<String, ConfigError> {
     if path.starts_with('/') {
         Ok(path.to_owned())
     } else {
@@ -255,7 +258,7 @@ fn working_dir(
         path if description.working_dir.is_none() && !path.starts_with('/') => format!("/{path}"),
         path => path.to_owned(),
     };
-    absolute("the working directory", &path)
+    require_absolute("the working directory", &path)
 }
 
 fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount {
@@ -268,32 +271,37 @@ fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount
 }
 
 /// The mount point of the shared memory of a pod's containers.
-const SHARED_MEMORY: &str = "/dev/shm";
+const DEV_SHM: &str = "/dev/shm";
 
+/// All mounts of a container: first the kernel's file systems, then the requested mounts.
 fn mounts(description: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>, ConfigError> {
     let mut mounts = kernel_mounts(description);
     let is_at_dev_shm = |requested: &crate::description::Mount| {
         Path::new(&requested.destination)
             .components()
-            .eq(Path::new(SHARED_MEMORY).components())
+            .eq(Path::new(DEV_SHM).components())
     };
     if description.mounts.iter().any(is_at_dev_shm) {
         // Remove the default mount: tools such as df show the first of two mounts on the same path.
-        mounts.retain(|mount| mount.destination != SHARED_MEMORY);
+        mounts.retain(|mount| mount.destination != DEV_SHM);
     }
     for (number, requested) in description.mounts.iter().enumerate() {
         let staging_path = directory.join(VOLUMES).join(number.to_string());
-        mounts.push(volume(requested, staging_path, description.privileged)?);
+        mounts.push(convert_mount(
+            requested,
+            staging_path,
+            description.privileged,
+        )?);
     }
     Ok(mounts)
 }
 
 /// The file systems of the kernel, as Docker mounts them.
 fn kernel_mounts(description: &ContainerDescription) -> Vec<Mount> {
-    const RESTRICTED: [&str; 3] = ["nosuid", "noexec", "nodev"];
-    let restricted_and = |more: &[&'static str]| [RESTRICTED.as_slice(), more].concat();
+    const RESTRICTED_OPTIONS: [&str; 3] = ["nosuid", "noexec", "nodev"];
+    let restricted_with = |more: &[&'static str]| [RESTRICTED_OPTIONS.as_slice(), more].concat();
     let access = if description.privileged { "rw" } else { "ro" };
-    let mut mounts = vec![mount("/proc", "proc", "proc", &RESTRICTED)];
+    let mut mounts = vec![mount("/proc", "proc", "proc", &RESTRICTED_OPTIONS)];
     if description.privileged {
         mounts.push(mount(
             "/dev",
@@ -310,43 +318,49 @@ fn kernel_mounts(description: &ContainerDescription) -> Vec<Mount> {
             "newinstance",
             "ptmxmode=0666",
             "mode=0620",
-            "gid=5",
+            "gid=5", // the group `tty`
         ];
         mounts.push(mount("/dev/pts", "devpts", "devpts", &options));
     }
+    // A privileged container with the host's IPC namespace already has these two mounts from the host's `/dev`.
     if description.namespaces.ipc != NamespaceChoice::Host || !description.privileged {
-        mounts.push(mount("/dev/mqueue", "mqueue", "mqueue", &RESTRICTED));
+        mounts.push(mount(
+            "/dev/mqueue",
+            "mqueue",
+            "mqueue",
+            &RESTRICTED_OPTIONS,
+        ));
         mounts.push(match &description.namespaces.shared_memory {
             Some(shared) => Mount {
                 source: shared.clone(),
-                ..mount(SHARED_MEMORY, "bind", "", &restricted_and(&["bind"]))
+                ..mount(DEV_SHM, "bind", "", &restricted_with(&["bind"]))
             },
             None => mount(
-                SHARED_MEMORY,
+                DEV_SHM,
                 "tmpfs",
                 "shm",
-                &restricted_and(&["mode=1777", "size=65536k"]),
+                &restricted_with(&["mode=1777", "size=65536k"]),
             ),
         });
     }
-    mounts.push(mount("/sys", "sysfs", "sysfs", &restricted_and(&[access])));
+    mounts.push(mount("/sys", "sysfs", "sysfs", &restricted_with(&[access])));
     mounts.push(mount(
         "/sys/fs/cgroup",
         "cgroup",
         "cgroup",
-        &restricted_and(&["relatime", access]),
+        &restricted_with(&["relatime", access]),
     ));
     mounts
 }
 
-/// Converts one mount of the description. For [`MountSource::Below`] and [`MountSource::Image`], the runtime first
+/// Converts one mount of the description. For [`MountSource::SubPath`] and [`MountSource::Image`], the runtime first
 /// mounts the source at `staging_path`, and the container gets a bind mount of that path.
-fn volume(
+fn convert_mount(
     requested: &crate::description::Mount,
     staging_path: PathBuf,
     privileged: bool,
 ) -> Result<Mount, ConfigError> {
-    let destination = absolute("the mount", &requested.destination)?;
+    let destination = require_absolute("the mount", &requested.destination)?;
     if Path::new(&destination).starts_with("/proc") {
         return Err(ConfigError::Proc(destination));
     }
@@ -362,19 +376,19 @@ fn volume(
             bind.options.push("nodev".to_owned());
         }
         if is_image {
-            bind.options.push("noexec".to_owned()); // as Kubernetes' reference says
+            bind.options.push("noexec".to_owned()); // Kubernetes mounts image volumes with `noexec`
         }
         Mount { source, ..bind }
     };
     Ok(match &requested.source {
         MountSource::Host(path) => bind(path.clone()),
-        MountSource::Below { .. } | MountSource::Image { .. } => bind(staging_path),
+        MountSource::SubPath { .. } | MountSource::Image { .. } => bind(staging_path),
         MountSource::Memory { bytes } => {
             let options = ["nosuid", "nodev", access, "mode=1777"];
-            let mut memory = mount(&destination, "tmpfs", "tmpfs", &options);
+            let mut tmpfs = mount(&destination, "tmpfs", "tmpfs", &options);
             let size = bytes.map(|bytes| format!("size={bytes}"));
-            memory.options.extend(size);
-            memory
+            tmpfs.options.extend(size);
+            tmpfs
         }
     })
 }
@@ -407,36 +421,37 @@ fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
     user.into_iter().chain(chosen).chain(always_new).collect()
 }
 
-pub(crate) fn resources(limits: &Resources, privileged: bool) -> crate::oci::Resources {
-    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+/// Converts limits to their form in `config.json`.
+pub(crate) fn oci_resources(limits: &Resources, allow_all_devices: bool) -> crate::oci::Resources {
+    let to_i64 = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let has_cpu = limits.cpu_shares.is_some() || limits.cpu_quota_us.is_some();
     crate::oci::Resources {
         devices: vec![DeviceRule {
-            allow: privileged,
-            access: "rwm".to_owned(),
+            allow: allow_all_devices,
+            access: "rwm".to_owned(), // read, write and mknod
         }],
         memory: limits.memory_bytes.map(|bytes| Memory {
-            limit: signed(bytes),
+            limit: to_i64(bytes),
         }),
         cpu: has_cpu.then(|| Cpu {
-            shares: limits.cpu_shares.unwrap_or(1_024),
-            quota: limits.cpu_quota_us.map(signed),
+            shares: limits.cpu_shares.unwrap_or(CPU_SHARES_DEFAULT),
+            quota: limits.cpu_quota_us.map(to_i64),
             period: limits.cpu_quota_us.map(|_| CPU_PERIOD_US),
         }),
         pids: limits.pids.map(|pids| Pids {
-            limit: signed(pids),
+            limit: to_i64(pids),
         }),
     }
 }
 
 fn check_sysctls(description: &ContainerDescription) -> Result<(), ConfigError> {
     let is_own = |choice: &NamespaceChoice| *choice != NamespaceChoice::Host;
-    let (network, ipc) = (
+    let (own_network, own_ipc) = (
         is_own(&description.namespaces.network),
         is_own(&description.namespaces.ipc),
     );
     let mut names = description.sysctls.keys();
-    match names.find(|name| !is_own_sysctl(name, network, ipc)) {
+    match names.find(|name| !is_own_sysctl(name, own_network, own_ipc)) {
         Some(name) => Err(ConfigError::Sysctl(name.clone())),
         None => Ok(()),
     }

@@ -1,5 +1,5 @@
-//! [`Containers`], the API of this crate. It holds only settings. All state is in files, so the node's agent finds its
-//! containers again after a restart.
+//! [`Containers`], the API of this crate. It holds only settings. All state is in files, so the *agent* (the node's
+//! process) finds its containers again after a restart.
 //!
 //! All functions wait for the kernel or for the *keeper*, the parent process of all containers. Call them from a thread
 //! that may block.
@@ -12,18 +12,18 @@ mod start;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
-use rustix::process::{Signal, pidfd_send_signal};
+use rustix::process::Signal;
 
-use crate::bundle::{self, Ended, Plan, Running, id_of};
+use crate::bundle::{self, ExitRecord, Plan, StartRecord, id_of};
 use crate::cgroup::{self, Cgroup, Usage};
-use crate::config::{self, ConfigError, STOP_SIGNAL};
+use crate::config::{self, ConfigError, STOP_SIGNAL_ANNOTATION};
 use crate::error::{Context, Error, StartError};
 use crate::keeper::{self, Answer, CONTAINERS, Request};
 use crate::oci::{Config, Resources};
@@ -36,9 +36,13 @@ use open::unmount_all;
 /// The subdirectory of the state directory that has one directory for each sandbox.
 const SANDBOXES: &str = "sandboxes";
 /// The name of a read-only mount of this program in the state directory. All helper processes execute this file.
-const PROGRAM: &str = "program";
+const PROGRAM_FILE: &str = "program";
 /// The maximum number of attempts to send a watch request. An attempt fails if the keeper dies meanwhile.
 const WATCH_TRIES_MAX: u32 = 10;
+/// The maximum length of an id. A file name may have at most 255 bytes.
+const ID_BYTES_MAX: usize = 200;
+/// The number of the first real-time signal that programs with glibc can use.
+const SIGRTMIN: i32 = 34;
 /// How long a killed container may take to end. The kernel must first free the container's memory.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -73,7 +77,7 @@ pub enum Output {
 
 /// The client's ends of a running container's standard input, output and error.
 #[derive(Debug)]
-pub struct Attached {
+pub struct AttachedStreams {
     /// The container's output from now on. The container never waits for a client: a slow client is disconnected.
     pub stdout: Option<OwnedFd>,
     /// The container's standard error; `None` if the container has a terminal.
@@ -89,8 +93,9 @@ pub struct Containers {
 }
 
 impl Containers {
-    pub(crate) fn helper(&self, helper_name: &str, directory: &Path) -> Command {
-        let mut command = Command::new(self.settings.state.join(PROGRAM));
+    /// The command that starts a helper process for this directory.
+    pub(crate) fn helper_command(&self, helper_name: &str, directory: &Path) -> Command {
+        let mut command = Command::new(self.settings.state.join(PROGRAM_FILE));
         command
             .args(&self.settings.helper[1..])
             .arg(helper_name)
@@ -103,6 +108,7 @@ impl Containers {
         Ok(self.settings.state.join(CONTAINERS).join(checked_id(id)?))
     }
 
+    /// Sends a request to the keeper. Returns the connection, on which the answer will arrive.
     fn send_request(&self, request: &Request, files: &[BorrowedFd<'_>]) -> io::Result<Wire> {
         let keeper = self.connect()?;
         keeper.send(request, files)?;
@@ -116,19 +122,19 @@ impl Containers {
         description: &SandboxDescription,
     ) -> Result<Sandbox, Error> {
         let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
-        let (network, ipc) = (!description.host_network, !description.host_ipc);
+        let (own_network, own_ipc) = (!description.host_network, !description.host_ipc);
         let mut names = description.sysctls.keys();
-        if let Some(name) = names.find(|name| !config::is_own_sysctl(name, network, ipc)) {
-            let refused = ConfigError::Sysctl(name.clone());
-            return Err(io::Error::other(refused)).context(|| format!("cannot make sandbox {id}"));
+        if let Some(name) = names.find(|name| !config::is_own_sysctl(name, own_network, own_ipc)) {
+            let error = ConfigError::Sysctl(name.clone());
+            return Err(io::Error::other(error)).context(|| format!("cannot make sandbox {id}"));
         }
-        let start = |stdin: Stdio| {
-            self.helper(helper::SANDBOX, &directory)
+        let spawn_helper = |stdin: Stdio| {
+            self.helper_command(helper::SANDBOX, &directory)
                 .arg(&self.settings.cgroup)
                 .stdin(stdin)
                 .spawn()
         };
-        Sandbox::create(directory.clone(), description, start)
+        Sandbox::create(directory.clone(), description, spawn_helper)
             .context(|| format!("cannot make sandbox {id}"))
     }
 
@@ -136,7 +142,7 @@ impl Containers {
     pub fn sandboxes(&self) -> Result<Vec<Sandbox>, Error> {
         let find = || -> io::Result<Vec<Sandbox>> {
             let mut found = Vec::new();
-            for directory in directories(&self.settings.state.join(SANDBOXES))? {
+            for directory in list_directories(&self.settings.state.join(SANDBOXES))? {
                 found.extend(Sandbox::find(directory)?);
             }
             Ok(found)
@@ -144,7 +150,7 @@ impl Containers {
         find().context(|| "cannot list sandboxes".to_owned())
     }
 
-    /// The sandbox with this id, if it is there.
+    /// The sandbox with this id, if it exists.
     pub fn sandbox(&self, id: &str) -> Result<Option<Sandbox>, Error> {
         let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
         Sandbox::find(directory).context(|| format!("cannot read sandbox {id}"))
@@ -156,7 +162,7 @@ impl Containers {
         sandbox::remove(&directory).context(|| format!("cannot remove sandbox {id}"))
     }
 
-    /// Global options for another OCI runtime.
+    /// The options that precede each subcommand of an external OCI runtime, such as runc.
     pub(crate) fn runtime_options(&self, directory: &Path) -> [OsString; 4] {
         let root = self.settings.state.join("runtime");
         let log = directory.join(keeper::RUNTIME_LOG);
@@ -167,16 +173,16 @@ impl Containers {
     pub fn list(&self) -> Result<Vec<ContainerInfo>, Error> {
         let list = || -> io::Result<Vec<ContainerInfo>> {
             let mut found = Vec::new();
-            for directory in directories(&self.settings.state.join(CONTAINERS))? {
+            for directory in list_directories(&self.settings.state.join(CONTAINERS))? {
                 // Without `config.json`, another thread is creating or removing the container right now.
                 let Some(config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
                     continue;
                 };
                 let id = id_of(&directory);
                 let mut labels = config.annotations;
-                labels.remove(STOP_SIGNAL);
+                labels.remove(STOP_SIGNAL_ANNOTATION);
                 let state = self.state_of(&directory, &id)?;
-                let resources = description::Resources::of(&config.linux.resources);
+                let resources = description::Resources::from_oci(&config.linux.resources);
                 let group_limits = self.group_of(&id).map(|group| group.resources);
                 found.push(ContainerInfo {
                     id,
@@ -191,7 +197,7 @@ impl Containers {
         list().context(|| "cannot list containers".to_owned())
     }
 
-    /// Whether a container runs, or how it ended; `None` if it is not there.
+    /// Whether a container runs, or how it ended; `None` if the container does not exist.
     pub fn state(&self, id: &str) -> Result<Option<State>, Error> {
         let directory = self.directory(id)?;
         if !directory.exists() {
@@ -204,20 +210,20 @@ impl Containers {
     }
 
     fn state_of(&self, directory: &Path, id: &str) -> io::Result<State> {
-        let Some(running) = bundle::read::<Running>(directory, bundle::PROCESS)? else {
+        let Some(start_record) = bundle::read::<StartRecord>(directory, bundle::PROCESS)? else {
             return Ok(State::Created);
         };
-        let started_at = running.started_at;
-        Ok(match bundle::read::<Ended>(directory, bundle::EXIT)? {
+        let started_at = start_record.started_at;
+        Ok(match bundle::read::<ExitRecord>(directory, bundle::EXIT)? {
             None => State::Running {
-                pid: running.process.pid,
+                pid: start_record.process.pid,
                 started_at,
             },
-            Some(ended) => State::Exited(Exit {
-                code: ended.code,
-                out_of_memory: Cgroup::at(&self.cgroup(id)).was_out_of_memory(),
+            Some(exit_record) => State::Exited(Exit {
+                code: exit_record.code,
+                out_of_memory: Cgroup::at(&self.cgroup_path(id)).had_oom_kill(),
                 started_at,
-                finished_at: ended.finished_at,
+                finished_at: exit_record.finished_at,
             }),
         })
     }
@@ -250,13 +256,14 @@ impl Containers {
             let remaining = wait_max.saturating_sub(started_at.elapsed());
             let mut poll_fds = [PollFd::new(&watch, PollFlags::IN)];
             let timeout = remaining.try_into().ok();
-            let ready = match rustix::event::poll(&mut poll_fds, timeout.as_ref()) {
+            let ready_count = match rustix::event::poll(&mut poll_fds, timeout.as_ref()) {
                 Err(Errno::INTR) => continue,
-                ready => ready.context(|| format!("cannot wait for {id}"))?,
+                result => result.context(|| format!("cannot wait for {id}"))?,
             };
-            if ready == 0 {
+            if ready_count == 0 {
                 return Ok(None);
             }
+            // The content does not matter, because the loop reads the container's state again.
             let mut received = [0; 256];
             if rustix::io::read(&watch, &mut received)
                 .context(|| format!("cannot wait for {id}"))?
@@ -272,14 +279,14 @@ impl Containers {
     pub fn signal(&self, id: &str, signal: i32) -> Result<(), Error> {
         let directory = self.directory(id)?;
         let send = || -> io::Result<()> {
-            let Some(running) = bundle::read::<Running>(&directory, bundle::PROCESS)? else {
+            let Some(start_record) = bundle::read::<StartRecord>(&directory, bundle::PROCESS)?
+            else {
                 return Ok(());
             };
-            let signal = Signal::from_named_raw(signal).ok_or(io::ErrorKind::InvalidInput)?;
-            match running.process.open() {
-                Ok(process) => match pidfd_send_signal(process, signal) {
-                    Err(Errno::SRCH) => Ok(()),
-                    sent => Ok(sent?),
+            match start_record.process.open() {
+                Ok(process) => match kagero_system_calls::send_signal(process.as_fd(), signal) {
+                    Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => Ok(()),
+                    sent => sent,
                 },
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 Err(error) => Err(error),
@@ -292,15 +299,16 @@ impl Containers {
     pub fn send_stop_signal(&self, id: &str) -> Result<(), Error> {
         let config: Option<Config> = bundle::read(&self.directory(id)?, bundle::CONFIG)
             .context(|| format!("cannot read {id}"))?;
-        let signal = config.and_then(|mut config| config.annotations.remove(STOP_SIGNAL));
-        self.signal(id, stop_signal(signal.as_deref()))
+        let signal =
+            config.and_then(|mut config| config.annotations.remove(STOP_SIGNAL_ANNOTATION));
+        self.signal(id, parse_stop_signal(signal.as_deref()))
     }
 
     /// Sends the stop signal, kills the container after the grace period, and waits until it has ended.
-    pub fn stop(&self, id: &str, grace: Duration) -> Result<Option<Exit>, Error> {
-        if !grace.is_zero() {
+    pub fn stop(&self, id: &str, grace_period: Duration) -> Result<Option<Exit>, Error> {
+        if !grace_period.is_zero() {
             self.send_stop_signal(id)?;
-            if let Some(exit) = self.wait(id, grace)? {
+            if let Some(exit) = self.wait(id, grace_period)? {
                 return Ok(Some(exit));
             }
         }
@@ -326,11 +334,11 @@ impl Containers {
                 // Ignore the exit status: the runtime fails if it never created the container. The code below cleans up.
                 delete.stdin(Stdio::null()).output()?;
             }
-            let cgroup = Cgroup::at(&self.cgroup(id));
+            let cgroup = Cgroup::at(&self.cgroup_path(id));
             // If the container uses the host's pid namespace, its other processes may outlive its first process.
             cgroup.kill();
             cgroup.remove()?;
-            self.leave_group(self.group_of(id).as_ref())?;
+            self.remove_group_if_empty(self.group_of(id).as_ref())?;
             bundle::remove(&directory)
         };
         remove().context(|| format!("cannot remove {id}"))
@@ -344,16 +352,17 @@ impl Containers {
             let Some(mut config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
                 return Ok(());
             };
-            let requested = config::resources(requested, false);
+            let allow_all_devices = false; // has no effect, because only the CPU and memory limits are used
+            let requested = config::oci_resources(requested, allow_all_devices);
             let limits = &mut config.linux.resources;
             limits.cpu = requested.cpu.or(limits.cpu);
             limits.memory = requested.memory.or(limits.memory);
-            let changed = Resources {
+            let new_limits = Resources {
                 cpu: limits.cpu,
                 memory: limits.memory,
                 ..Resources::default()
             };
-            Cgroup::at(&self.cgroup(id)).set_limits(&changed)?;
+            Cgroup::at(&self.cgroup_path(id)).set_limits(&new_limits)?;
             // Store the new limits, because `list` reads them from `config.json`.
             bundle::write(&directory, bundle::CONFIG, &config)
         };
@@ -362,7 +371,7 @@ impl Containers {
 
     /// Returns a container's resource usage; `None` if it does not exist.
     pub fn usage(&self, id: &str) -> Option<Usage> {
-        Cgroup::at(&self.cgroup(id)).usage()
+        Cgroup::at(&self.cgroup_path(id)).usage()
     }
 
     /// The path of a container's log file, which has CRI's format. At 10 MiB, the file is renamed to `log.1`.
@@ -379,17 +388,18 @@ impl Containers {
 
     /// Connects to a running container's output and input. If `last_input` is true, closing the returned `stdin` also
     /// closes the container's input, so the container reads end of file.
-    pub fn attach(&self, id: &str, last_input: bool) -> Result<Attached, Error> {
+    pub fn attach(&self, id: &str, last_input: bool) -> Result<AttachedStreams, Error> {
         let request = Request::Attach {
             directory: self.directory(id)?,
             last_input,
         };
         let attach = || match self.send_request(&request, &[])?.receive()? {
             Some((Answer::Attached { outputs }, files)) => {
+                // The keeper first sends `outputs` files for the container's output, and then the file for its input.
                 let mut files = files.into_iter();
                 let stdout = files.next().filter(|_| outputs > 0);
                 let stderr = if outputs > 1 { files.next() } else { None };
-                Ok(Attached {
+                Ok(AttachedStreams {
                     stdout,
                     stderr,
                     stdin: files.next(),
@@ -417,16 +427,17 @@ impl Containers {
             return Ok(());
         }
         let shut_down = || -> io::Result<()> {
-            // An earlier attempt may have failed half-way. If `PROGRAM` is gone, no keeper runs, and no keeper can be started.
-            if state.join(PROGRAM).exists() {
+            // An earlier attempt may have failed halfway. If `PROGRAM_FILE` is gone, no keeper runs, and no keeper can
+            // be started.
+            if state.join(PROGRAM_FILE).exists() {
                 let answer = self.send_request(&Request::End, &[])?.receive()?;
                 if let Some((Answer::Failed(failure), _)) = answer {
                     return Err(io::Error::other(failure));
                 }
-                for directory in directories(&state.join(SANDBOXES))? {
+                for directory in list_directories(&state.join(SANDBOXES))? {
                     sandbox::remove(&directory)?;
                 }
-                unmount_all(&state.join(PROGRAM))?;
+                unmount_all(&state.join(PROGRAM_FILE))?;
             }
             match fs::remove_dir_all(state) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -440,18 +451,22 @@ impl Containers {
 
 /// Checks that an id can be the name of a directory and of a cgroup.
 fn checked_id(id: &str) -> Result<&str, Error> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    if !id.is_empty() && id.len() <= 200 && !id.starts_with('.') && id.bytes().all(is_plain) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !id.is_empty()
+        && id.len() <= ID_BYTES_MAX
+        && !id.starts_with('.')
+        && id.bytes().all(is_allowed)
+    {
         return Ok(id);
     }
-    let refused = io::Error::new(
+    let error = io::Error::new(
         io::ErrorKind::InvalidInput,
         "a name may have only letters, digits, '-', '_' and '.'",
     );
-    Err(refused).context(|| format!("{id:?} is not a valid name"))
+    Err(error).context(|| format!("{id:?} is not a valid name"))
 }
 
-fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(parent)? {
         paths.push(entry?.path());
@@ -461,9 +476,9 @@ fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Parses a signal, written like `SIGQUIT`, `QUIT` or `3`, to its number. An unknown signal becomes SIGTERM.
-fn stop_signal(text: Option<&str>) -> i32 {
+fn parse_stop_signal(text: Option<&str>) -> i32 {
     let text = text.unwrap_or_default();
-    let named = [
+    let known_signals = [
         ("HUP", Signal::HUP),
         ("INT", Signal::INT),
         ("QUIT", Signal::QUIT),
@@ -473,10 +488,10 @@ fn stop_signal(text: Option<&str>) -> i32 {
         ("WINCH", Signal::WINCH),
         ("PWR", Signal::POWER),
     ];
-    let bare = text.strip_prefix("SIG").unwrap_or(text);
-    let named = named.iter().find(|(name, _)| *name == bare);
+    let short_name = text.strip_prefix("SIG").unwrap_or(text);
+    let named = known_signals.iter().find(|(name, _)| *name == short_name);
     // Images that run systemd as their first process use SIGRTMIN+3 as the stop signal.
-    let real_time = || Some(34 + bare.strip_prefix("RTMIN+")?.parse::<i32>().ok()?);
+    let real_time = || Some(SIGRTMIN + short_name.strip_prefix("RTMIN+")?.parse::<i32>().ok()?);
     let number = named
         .map(|(_, signal)| signal.as_raw())
         .or_else(|| text.parse().ok());

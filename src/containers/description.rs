@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The defaults from an image's configuration (image-spec, `config.md`). Fields that the image does not set are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageConfig {
-    /// `user`, `uid`, `user:group`, `uid:gid`; root if empty.
+    /// The user, in one of the forms `user`, `uid`, `user:group` and `uid:gid`; root if empty.
     pub user: String,
-    /// `NAME=value`.
+    /// Environment variables, each as `NAME=value`.
     pub env: Vec<String>,
     /// The program and its first arguments.
     pub entrypoint: Vec<String>,
@@ -42,7 +42,7 @@ pub struct ContainerDescription {
     pub user: Option<String>,
     /// Groups in addition to those that the image's `/etc/group` gives the user.
     pub groups: Vec<u32>,
-    /// Files and directories of the host in the container, in order.
+    /// The volumes to mount into the container, in the order of mounting.
     pub mounts: Vec<Mount>,
     /// The container's limits of CPU, memory and processes.
     pub resources: Resources,
@@ -54,9 +54,9 @@ pub struct ContainerDescription {
     pub capabilities_drop: Vec<String>,
     /// Allows all capabilities, all system calls and all devices of the host (`privileged: true`).
     pub privileged: bool,
-    /// The root file system cannot be written.
+    /// Makes the root file system read-only.
     pub read_only_root: bool,
-    /// Programs like `sudo` cannot gain rights.
+    /// Prevents programs like `sudo` from gaining rights.
     pub no_new_privileges: bool,
     /// Allows all system calls (`seccompProfile: Unconfined`).
     pub unconfined_system_calls: bool,
@@ -83,32 +83,33 @@ pub struct ContainerDescription {
 pub struct Group {
     /// The group's name, which must not be a container's id. All containers with this group name are members.
     pub name: String,
-    /// The total limits of all members. The limit of processes is not supported here.
+    /// The total limits of all members. [`Resources::pids`] is not supported for a group.
     pub resources: Resources,
 }
 
 /// The limits of a container; `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// The container's share of CPU time relative to other containers, from 2 to 262,144. Each requested CPU gives 1,024.
+    /// The container's share of CPU time relative to other containers, from 2 to 262,144. A request of one CPU equals
+    /// 1,024.
     pub cpu_shares: Option<u64>,
     /// Microseconds of processor time in each [`CPU_PERIOD_US`].
     pub cpu_quota_us: Option<u64>,
-    /// Bytes of memory.
+    /// The maximum amount of memory, in bytes.
     pub memory_bytes: Option<u64>,
-    /// Processes and threads.
+    /// The maximum number of processes and threads.
     pub pids: Option<u64>,
 }
 
 impl Resources {
     /// Converts the limits from their form in `config.json`.
-    pub(crate) fn of(limits: &crate::oci::Resources) -> Self {
-        let unsigned = |number: i64| u64::try_from(number).ok();
+    pub(crate) fn from_oci(limits: &crate::oci::Resources) -> Self {
+        let to_u64 = |number: i64| u64::try_from(number).ok();
         Self {
             cpu_shares: limits.cpu.map(|cpu| cpu.shares),
-            cpu_quota_us: limits.cpu.and_then(|cpu| unsigned(cpu.quota?)),
-            memory_bytes: limits.memory.and_then(|memory| unsigned(memory.limit)),
-            pids: limits.pids.and_then(|pids| unsigned(pids.limit)),
+            cpu_quota_us: limits.cpu.and_then(|cpu| to_u64(cpu.quota?)),
+            memory_bytes: limits.memory.and_then(|memory| to_u64(memory.limit)),
+            pids: limits.pids.and_then(|pids| to_u64(pids.limit)),
         }
     }
 }
@@ -116,14 +117,14 @@ impl Resources {
 /// The length of the period to which [`Resources::cpu_quota_us`] applies, in microseconds (Kubernetes' default).
 pub const CPU_PERIOD_US: u64 = 100_000;
 
-/// Something mounted into a container.
+/// A file, directory or file system that is mounted into a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
     /// Absolute path in the container. Missing directories are created.
     pub destination: String,
     /// What is mounted.
     pub source: MountSource,
-    /// The container cannot write there.
+    /// Whether the mount is read-only.
     pub read_only: bool,
 }
 
@@ -132,17 +133,17 @@ pub struct Mount {
 pub enum MountSource {
     /// A file or directory of the host. Links in the path are followed.
     Host(PathBuf),
-    /// A path below a directory that containers can write to (`subPath`). A symbolic link that leads out of the
-    /// directory is refused, even if the link is created while the container starts.
-    Below {
-        /// The directory.
+    /// A path inside a volume (`subPath`). Containers may be able to write to the volume's directory. A symbolic link
+    /// that leads out of the directory is refused, even if the link is created while the container starts.
+    SubPath {
+        /// The volume's directory on the host.
         directory: PathBuf,
-        /// Relative path below it.
+        /// The path to mount, relative to `directory`.
         path: PathBuf,
     },
     /// The files of an image, read-only.
     Image {
-        /// Its unpacked layers, the lowest first.
+        /// The image's unpacked layers, the lowest first.
         layers: Vec<PathBuf>,
         /// The relative path in the image to mount; empty for the whole image. Links that lead out of the image are
         /// refused.
@@ -167,18 +168,18 @@ pub struct Namespaces {
     /// Process ids.
     pub pid: NamespaceChoice,
     /// The user namespace; `None` for the host's.
-    pub users: Option<Users>,
+    pub users: Option<UserNamespace>,
     /// The directory that a pod's containers share at `/dev/shm`. With `None`, the container gets its own tmpfs there.
     pub shared_memory: Option<PathBuf>,
 }
 
 /// A user namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Users {
+pub struct UserNamespace {
     /// The file of the user namespace.
     pub file: PathBuf,
-    /// The host's user id to which root in the namespace maps. The ids 1 to 65,535 map to the following host ids.
-    pub first: u32,
+    /// The host's user id to which root in the namespace maps. Each id N up to 65,535 maps to this id plus N.
+    pub first_host_id: u32,
 }
 
 /// One namespace of a container.

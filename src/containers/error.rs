@@ -8,16 +8,16 @@ use crate::users::UserError;
 /// An error from a system call, or from the keeper (the parent process of all containers). The container's description
 /// is not the cause.
 #[derive(Debug, thiserror::Error)]
-#[error("{what}: {source}")]
+#[error("{operation}: {source}")]
 pub struct Error {
-    what: String,
+    operation: String,
     source: io::Error,
 }
 
 /// Why a container did not start. A failed start leaves nothing behind.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A container with this id exists.
+    /// A container with this id already exists.
     #[error("there is a container {0:?}")]
     Exists(String),
     /// The description is invalid.
@@ -29,7 +29,7 @@ pub enum StartError {
     /// The command is not in the image, or cannot be executed.
     #[error("{0}")]
     Command(String),
-    /// A step before the command failed, such as mounting a volume.
+    /// Setting up the container failed, for example because a volume could not be mounted.
     #[error("cannot build the container: {0}")]
     Setup(String),
     /// See [`Error`].
@@ -39,13 +39,13 @@ pub enum StartError {
 
 /// Adds the name of the failed operation to an error.
 pub(crate) trait Context<T> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T, Error>;
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, Error>;
 }
 
 impl<T, E: Into<io::Error>> Context<T> for Result<T, E> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T, Error> {
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, Error> {
         self.map_err(|source| Error {
-            what: what(),
+            operation: operation(),
             source: source.into(),
         })
     }

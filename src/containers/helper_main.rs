@@ -22,6 +22,7 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         eprintln!("this command is for Kagero itself");
         return ExitCode::from(2);
     };
+    // Only the helpers for the keeper and for a sandbox get the parent cgroup as their third argument.
     let cgroup = arguments.get(2).map_or(OsStr::new(""), OsString::as_os_str);
     let result = match helper_name.to_str() {
         Some(START_KEEPER) => start_keeper(directory, cgroup),
@@ -48,20 +49,20 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 
 /// Starts the keeper (the parent process of all containers) with the same leading arguments as this process.
 ///
-/// The keeper does not inherit the agent's standard output and error. Otherwise, a program that reads the agent's
-/// output until end of file would have to wait until the keeper ends.
-fn start_keeper(state: &Path, cgroup: &OsStr) -> io::Result<()> {
+/// The keeper does not inherit the standard output and error of the node's process. Otherwise, a program that reads the
+/// node's output until end of file would have to wait until the keeper ends.
+fn start_keeper(state_dir: &Path, cgroup: &OsStr) -> io::Result<()> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let log = File::options()
         .create(true)
         .append(true)
-        .open(state.join(KEEPER_LOG))?;
+        .open(state_dir.join(KEEPER_LOG))?;
     let mut keeper = Command::new(&arguments[0]);
     let leading_arguments = arguments_before(&arguments, START_KEEPER);
     keeper
         .args(leading_arguments)
         .arg(KEEPER)
-        .arg(state)
+        .arg(state_dir)
         .arg(cgroup);
     keeper.current_dir("/").stdout(Stdio::null());
     keeper.stderr(log).spawn().map(drop)

@@ -3,7 +3,7 @@
 //! rights, and then executes the container's command.
 //!
 //! The order matters for security: all mounts are made before any program of the image runs. Each mount point is looked
-//! up below the container's root, and is held open until the mount is made.
+//! up below the container's root, and is held open until the mount is made, so that it cannot be replaced in between.
 
 mod confine;
 mod enter;
@@ -30,14 +30,14 @@ use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
-pub(crate) use enter::{Command as EnterCommand, ExecReport, enter};
+pub(crate) use enter::{ExecReport, ExecRequest, enter};
 pub(crate) use mounts::open_null_input;
 pub(crate) use root::{attach, clone_tree, open_path, read_image_file};
 
 /// Why a container's command does not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The command is not there, or cannot be executed.
+    /// The command does not exist, or cannot be executed.
     #[error("{0}")]
     Command(String),
     /// A step before executing the command failed.
@@ -49,7 +49,7 @@ pub(crate) enum Failure {
 /// was executed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Report {
-    /// The container has a terminal; its master side comes with this message.
+    /// The container has a terminal. The file descriptor of its master side is attached to this message.
     Terminal,
     /// The command will not run.
     Failed(Failure),
@@ -72,6 +72,7 @@ pub(crate) fn take_wire() -> io::Result<Wire> {
     kagero_system_calls::close_other_files_on_exec()?;
     // Until exec, keep the container's processes from tracing this process or opening its files (CVE-2019-5736).
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    // The copy gets a number of at least 3, which is above standard input, output and error.
     let wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
     let dev_null = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     rustix::stdio::dup2_stdin(&dev_null)?;
@@ -84,14 +85,14 @@ pub(crate) fn become_container(directory: &Path) -> io::Error {
         Ok(wire) => wire,
         Err(error) => return error,
     };
-    let Err(failure) = build_and_execute(directory, &wire);
+    let Err(failure) = set_up_and_execute(directory, &wire);
     match wire.send(&Report::Failed(failure.clone()), &[]) {
         Ok(()) => io::Error::other(failure.to_string()),
         Err(error) => error,
     }
 }
 
-fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infallible, Failure> {
+fn set_up_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infallible, Failure> {
     let (config, plan) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     rustix::process::umask(Mode::from(0o022));
@@ -128,12 +129,13 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
             .context(|| "cannot enter the user namespace".to_owned())?;
     }
     confine::confine(&config)?;
-    let mut command = command(&config.process.args, &config.process.env);
+    let mut command = build_command(&config.process.args, &config.process.env);
     let error = command.exec();
-    Err(cannot_execute(&config.process.args[0], &error))
+    Err(exec_failure(&config.process.args[0], &error))
 }
 
-/// Joins the existing namespaces and creates the others. The user namespace is only returned; the caller joins it last.
+/// Joins the existing namespaces and creates the others. The user namespace is not joined yet but returned, because the
+/// caller must join it last.
 fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     let mut user_namespace = None;
     let mut unshare_flags = UnshareFlags::empty();
@@ -191,7 +193,7 @@ fn set_hostname_and_sysctls(config: &Config) -> Result<(), Failure> {
 }
 
 /// Builds a command whose environment has only the variables in `env`.
-fn command(args: &[String], env: &[String]) -> Command {
+fn build_command(args: &[String], env: &[String]) -> Command {
     let mut command = Command::new(&args[0]);
     command.args(&args[1..]).env_clear();
     command.envs(env.iter().filter_map(|variable| variable.split_once('=')));
@@ -199,20 +201,23 @@ fn command(args: &[String], env: &[String]) -> Command {
 }
 
 /// The error for a command that cannot be executed, with the same text as in runc.
-fn cannot_execute(program: &str, error: &io::Error) -> Failure {
+fn exec_failure(program: &str, error: &io::Error) -> Failure {
+    const ENOEXEC: i32 = 8;
     let reason = if error.kind() == io::ErrorKind::NotFound && !program.contains('/') {
         "executable file not found in $PATH".to_owned()
     } else {
         match error.raw_os_error() {
-            Some(8) => "exec format error: built for another processor, or a script without \"#!\""
-                .to_owned(),
+            Some(ENOEXEC) => {
+                "exec format error: built for another processor, or a script without \"#!\""
+                    .to_owned()
+            }
             _ => error.to_string(),
         }
     };
     Failure::Command(format!("exec: {program:?}: {reason}"))
 }
 
-/// Mounts the container's root file system in the bundle. Then replaces this process with another OCI runtime.
+/// Mounts the container's root file system in the bundle. Then replaces this process with an external OCI runtime.
 pub(crate) fn become_runtime(directory: &Path, command: &[OsString]) -> io::Error {
     let mount_root = || -> Result<(), Failure> {
         let plan: Plan = bundle::read(directory, bundle::PLAN)

@@ -22,7 +22,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions, WaitStatus};
 use serde::{Deserialize, Serialize};
 
-use crate::bundle::{self, Ended, Running};
+use crate::bundle::{self, ExitRecord, StartRecord};
 use crate::cgroup::{self, Cgroup};
 use crate::inside::{Failure, Report};
 use crate::oci::{Config, NamespaceKind};
@@ -92,7 +92,7 @@ pub(crate) enum PidNamespace {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
     /// The command runs.
-    Started(Running),
+    Started(StartRecord),
     /// The command was not executed.
     Failed(Failure),
     /// The message carries file descriptors: `outputs` of them for the outputs, then one for the input or the terminal.
@@ -124,7 +124,7 @@ struct Keeper {
     /// Exit codes by pid; see [`UNCLAIMED_MAX`].
     unclaimed_exits: BTreeMap<i32, i32>,
     /// Exit records that could not be written to the disk yet, by container directory.
-    unwritten_exits: BTreeMap<PathBuf, Ended>,
+    unwritten_exits: BTreeMap<PathBuf, ExitRecord>,
 }
 
 /// Runs the keeper. Its standard input is the socket to listen on. If `cgroup` is empty, the keeper runs plain
@@ -446,7 +446,7 @@ impl Keeper {
         if let Some(failure) = child.failure.take() {
             return child.answer(&Answer::Failed(failure));
         }
-        let ended = Ended {
+        let ended = ExitRecord {
             code,
             finished_at: Timestamp::now(),
         };
@@ -512,7 +512,8 @@ impl Keeper {
     fn adopt_containers(&mut self, containers: &Path) -> io::Result<()> {
         for entry in std::fs::read_dir(containers)? {
             let directory = entry?.path();
-            let running = bundle::read::<Running>(&directory, bundle::PROCESS).unwrap_or_default();
+            let running =
+                bundle::read::<StartRecord>(&directory, bundle::PROCESS).unwrap_or_default();
             let has_ended = directory.join(bundle::EXIT).exists();
             let Some(running) = running.filter(|_| !has_ended) else {
                 continue;
@@ -527,7 +528,7 @@ impl Keeper {
                 }
                 self.children.insert(running.process.pid, child);
             } else {
-                let ended = Ended {
+                let ended = ExitRecord {
                     code: None,
                     finished_at: Timestamp::now(),
                 };

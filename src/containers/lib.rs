@@ -56,10 +56,10 @@ pub use capabilities::UnknownCapability;
 pub use cgroup::{Usage, limit_cgroup};
 pub use config::ConfigError;
 pub use containers::exec::{Exec, ExecDescription, give_terminal, resize};
-pub use containers::{Attached, Containers, Output, Settings};
+pub use containers::{AttachedStreams, Containers, Output, Settings};
 pub use description::{
     CPU_PERIOD_US, ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice,
-    Namespaces, Resources, Users,
+    Namespaces, Resources, UserNamespace,
 };
 pub use error::{Error, StartError};
 pub use helper_main::run_helper;

@@ -35,7 +35,7 @@ const NAME: &str = "pause";
 /// once the process has dropped its rights.
 pub(crate) fn start() -> io::Result<Child> {
     let (wire, remote_end) = Wire::pair()?;
-    let mut command = helper::pause();
+    let mut command = helper::pause_command();
     command
         .arg0(NAME)
         .stdin(OwnedFd::from(remote_end))

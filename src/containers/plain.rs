@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use rustix::net::SocketAddrUnix;
 use serde::{Deserialize, Serialize};
 
-use crate::bundle::{self, Ended, Running};
+use crate::bundle::{self, ExitRecord, StartRecord};
 use crate::helper;
 use crate::inside::{Failure, Report};
 use crate::keeper::{Answer, PidNamespace, Request, SOCKET, Start};
@@ -88,7 +88,7 @@ impl PlainProcesses {
     /// Returns the pid of a process, its start time in clock ticks since boot, and the time when its command was
     /// executed.
     pub fn start_record(directory: &Path) -> Option<(i32, u64, Timestamp)> {
-        let Running {
+        let StartRecord {
             process,
             started_at,
         } = bundle::read(directory, bundle::PROCESS).ok()??;
@@ -97,7 +97,7 @@ impl PlainProcesses {
 
     /// The exit code of a process and the time of its end, once the keeper has recorded them.
     pub fn exit_record(directory: &Path) -> Option<(i32, Timestamp)> {
-        let ended: Ended = bundle::read(directory, bundle::EXIT).ok()??;
+        let ended: ExitRecord = bundle::read(directory, bundle::EXIT).ok()??;
         Some((ended.code?, ended.finished_at))
     }
 

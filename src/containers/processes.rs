@@ -93,7 +93,8 @@ mod tests {
     fn only_a_stopped_child_with_that_command_line_is_killed() {
         let thread = fs::canonicalize("/proc/thread-self").unwrap();
         let start = |seconds: &str| Command::new("sleep").arg(seconds).spawn().unwrap();
-        let [mut stopped_child, mut other_command, mut running_child] = ["100", "101", "100"].map(start);
+        let [mut stopped_child, mut other_command, mut running_child] =
+            ["100", "101", "100"].map(start);
         for child in [&stopped_child, &other_command] {
             kill_process(Pid::from_child(child), Signal::STOP).unwrap();
         }

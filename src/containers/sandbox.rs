@@ -15,7 +15,7 @@ use rustix::thread::{UnshareFlags, set_thread_res_gid, set_thread_res_uid};
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::id_of;
-use crate::description::{NamespaceChoice, Namespaces, Users};
+use crate::description::{NamespaceChoice, Namespaces, UserNamespace};
 use crate::wire::Wire;
 use crate::{cgroup, pause, processes};
 
@@ -107,10 +107,13 @@ impl Sandbox {
             } else {
                 NamespaceChoice::New
             },
-            users: self.description.first_user.map(|first| Users {
-                file: self.directory.join("user"),
-                first,
-            }),
+            users: self
+                .description
+                .first_user
+                .map(|first_host_id| UserNamespace {
+                    file: self.directory.join("user"),
+                    first_host_id,
+                }),
             shared_memory: Some(if self.description.host_ipc {
                 HOST_SHARED_MEMORY.into()
             } else {
@@ -154,7 +157,10 @@ impl Sandbox {
                     let first = self.description.first_user.unwrap_or_default();
                     let users = self.description.users;
                     for map in ["uid_map", "gid_map"] {
-                        fs::write(format!("/proc/{helper_pid}/{map}"), format!("0 {first} {users}"))?;
+                        fs::write(
+                            format!("/proc/{helper_pid}/{map}"),
+                            format!("0 {first} {users}"),
+                        )?;
                     }
                     wire.send(&HelperMessage::UsersMapped, &[])?;
                 }
@@ -281,7 +287,9 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
         Err(error) => (HelperMessage::Failed(error.to_string()), None),
     };
     // The agent answers or closes the connection when it has mounted the namespaces.
-    let answer = wire.send(&message, &[]).and_then(|()| wire.receive::<HelperMessage>());
+    let answer = wire
+        .send(&message, &[])
+        .and_then(|()| wire.receive::<HelperMessage>());
     if let Some(mut pause) = pause
         && !matches!(answer, Ok(Some((HelperMessage::Kept, _))))
     {

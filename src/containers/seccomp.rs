@@ -124,7 +124,8 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
         matches!(name, "socket" | "personality")
             || (matches!(name, "clone" | "clone3") && !has_any(&["CAP_SYS_ADMIN"]))
     };
-    allowed_calls.retain(|name| !is_refused(name) && !lacks_capability(name) && !is_conditional(name));
+    allowed_calls
+        .retain(|name| !is_refused(name) && !lacks_capability(name) && !is_conditional(name));
 
     let allow = SeccompAction::Allow;
     let mut rules = vec![rule(&allowed_calls, allow, Vec::new())];
@@ -139,7 +140,8 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
         rules.push(rule(&["personality"], allow, vec![condition]));
     }
     if !has_any(&["CAP_SYS_ADMIN"]) {
-        let no_namespaces = first_argument_condition(CLONE_NAMESPACE_FLAGS, SeccompOperator::MaskedEqual);
+        let no_namespaces =
+            first_argument_condition(CLONE_NAMESPACE_FLAGS, SeccompOperator::MaskedEqual);
         rules.push(rule(&["clone"], allow, vec![no_namespaces]));
         // A filter cannot read the flags of `clone3`, which are in memory. On ENOSYS, C libraries fall back to `clone`.
         let mut clone3 = rule(&["clone3"], SeccompAction::Errno, Vec::new());

@@ -24,7 +24,11 @@ pub enum UserError {
 
 /// Finds `user[:group]`. Each part is a name or a number. A numeric user that is not in `/etc/passwd` is accepted, and
 /// its default group is 0. `passwd` and `group_file` are the contents of the image's `/etc/passwd` and `/etc/group`.
-pub(crate) fn find(user_and_group: &str, passwd: &str, group_file: &str) -> Result<User, UserError> {
+pub(crate) fn find(
+    user_and_group: &str,
+    passwd: &str,
+    group_file: &str,
+) -> Result<User, UserError> {
     let (wanted_user, wanted_group) = match user_and_group.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
         None => (user_and_group, None),

@@ -12,7 +12,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use rand::RngCore;
 use serde_json::json;
 
-use super::endpoints::{DesiredEndpoints, Group, SliceOwner};
+use super::endpoints::{DesiredEndpoints, EndpointGroup, SliceOwner};
 use super::patches::controller_reference;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::{api_address, is_ready, join_token};
@@ -27,18 +27,18 @@ const NAME: &str = "kubernetes";
 /// The port at which every program in a pod expects the API.
 const PORT: i32 = 443;
 const PORT_NAME: &str = "https";
-/// The port of the API on a node, if nothing else was set.
+/// The default port of the API on a node.
 const TARGET_PORT: i32 = 6_443;
 
 /// The maximum number of nodes among the endpoints. An `Endpoints` object cannot hold more, and a client needs only one
 /// node.
 const NODES_MAX: usize = 1_000;
 
-/// The controller of this one Service.
+/// The controller of the Service `default/kubernetes`.
 #[derive(Debug, Default)]
 pub struct ApiService;
 
-fn key() -> ObjectKey {
+fn service_key() -> ObjectKey {
     ObjectKey::new("default", NAME)
 }
 
@@ -49,7 +49,7 @@ impl Controller for ApiService {
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
         let is_api_service = || {
-            change.key == key()
+            change.key == service_key()
                 || change
                     .owners
                     .iter()
@@ -57,11 +57,11 @@ impl Controller for ApiService {
         };
         let is_relevant = match change.prefix.as_str() {
             Node::PREFIX => true,
-            Namespace::PREFIX => change.key.name == key().namespace,
+            Namespace::PREFIX => change.key.name == service_key().namespace,
             Service::PREFIX | Endpoints::PREFIX | EndpointSlice::PREFIX => is_api_service(),
             _ => false,
         };
-        is_relevant.then(key).into_iter().collect()
+        is_relevant.then(service_key).into_iter().collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -69,7 +69,7 @@ impl Controller for ApiService {
     }
 
     fn initial_keys(&self) -> Vec<ObjectKey> {
-        vec![key()]
+        vec![service_key()]
     }
 
     fn reconcile(
@@ -80,7 +80,7 @@ impl Controller for ApiService {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let key = key();
+        let key = service_key();
         let namespace = cache.get::<Namespace>(&ObjectKey::new("", &key.namespace));
         if *requested_key != key
             || namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some())
@@ -94,9 +94,9 @@ impl Controller for ApiService {
         if service.metadata.deletion_timestamp.is_none() {
             // Prefer members. A compromised worker must not receive the API traffic of other nodes' pods, and a worker
             // only forwards connections anyway.
-            let mut nodes = api_addresses(cache, false);
+            let mut nodes = api_addresses(cache, |node| !is_worker(node));
             if nodes.is_empty() {
-                nodes = api_addresses(cache, true);
+                nodes = api_addresses(cache, is_worker);
             }
             sync_endpoints(cache, &key, service, &nodes, now, &mut outcome);
             sync_slices(cache, key, service, &nodes, &mut outcome);
@@ -128,11 +128,16 @@ fn create_service(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
 /// The name of a node, and the address and port of its API.
 type NodeApi = (Option<String>, std::net::SocketAddr);
 
-/// The APIs of the ready workers, or of the ready members.
-fn api_addresses(cache: &Cache, use_workers: bool) -> Vec<NodeApi> {
+/// Whether the node is a worker. Only workers join with a token.
+fn is_worker(node: &Node) -> bool {
+    join_token(node).is_some()
+}
+
+/// The API addresses of the ready nodes for which `is_selected` is true.
+fn api_addresses(cache: &Cache, is_selected: impl Fn(&Node) -> bool) -> Vec<NodeApi> {
     let nodes = cache.list::<Node>().map(|(_, node)| node);
     nodes
-        .filter(|node| is_ready(node) && join_token(node).is_some() == use_workers)
+        .filter(|node| is_ready(node) && is_selected(node))
         .filter_map(|node| Some((node.metadata.name.clone(), api_address(node)?)))
         .take(NODES_MAX)
         .collect()
@@ -166,7 +171,8 @@ fn sync_endpoints(
         }]),
         ..EndpointSubset::default()
     };
-    // Turn off mirroring, because `sync_slices` writes the EndpointSlices itself and adds the nodes' names.
+    // Turn off mirroring, which would copy these Endpoints into EndpointSlices. `sync_slices` writes the EndpointSlices
+    // itself, and adds the nodes' names.
     let skip_mirror = (
         "endpointslice.kubernetes.io/skip-mirror".into(),
         "true".into(),
@@ -196,8 +202,8 @@ fn sync_slices(
             protocol: Some("TCP".into()),
             ..Default::default()
         };
-        let mut group_for_node = Group::new(family, vec![port]);
-        group_for_node.add(Endpoint {
+        let mut group = EndpointGroup::new(family, vec![port]);
+        group.add(Endpoint {
             addresses: vec![api.ip().to_string()],
             conditions: Some(EndpointConditions {
                 ready: Some(true),
@@ -206,7 +212,7 @@ fn sync_slices(
             node_name: name.clone(),
             ..Endpoint::default()
         });
-        group_for_node
+        group
     };
     let cluster_ip = service
         .spec
@@ -258,6 +264,8 @@ mod tests {
         slices.into()
     }
 
+    /// The Service exists, and is created again after a deletion. Its endpoints are the ready members whose API is not
+    /// limited to loopback.
     #[test]
     fn apiserver_service_and_apiserver_endpoints() {
         let mut world = World::new();

@@ -1,7 +1,7 @@
 //! [`Autoscalers`] sets the number of a workload's replicas from its pods' usage, like Kubernetes'
 //! HorizontalPodAutoscaler controller.
 //!
-//! The nodes measure CPU and memory, of whole pods and of their containers. All other metrics come from other API servers
+//! The nodes measure the CPU and memory usage of each container. All other metrics come from extension API servers
 //! (`outside.rs`).
 
 mod outside;
@@ -24,14 +24,14 @@ use serde_json::{Value, json};
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::admission::quota;
 use crate::resource::cache::pods::{condition, is_terminating, node_name, phase};
-use crate::resource::cache::usage::Used;
+use crate::resource::cache::usage::ResourceUsage;
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time::whole_second;
 use crate::resource::schema::quantity::Quantity;
-use crate::resource::selector::{Labels, text as selector_text};
+use crate::resource::selector::{Labels, selector_text};
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 pub use outside::metric_queries;
-use pace::{Bounds, Explanation, HISTORY, History};
+use pace::{Bounds, Explanation, HISTORY_ANNOTATION, History};
 use replicas::{Goal, Proposal, Sample, propose};
 
 const WRITER: Writer = Writer {
@@ -41,12 +41,15 @@ const WRITER: Writer = Writer {
 const SYNC_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay before the next check while a metric is being read for the first time.
 const FIRST_READ_DELAY: Duration = Duration::from_secs(1);
-/// The CPU time of a pod younger than this counts only once the pod is ready, because programs are busy when they
-/// start. Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
+/// The CPU usage of a pod younger than this counts only once the pod is ready, because programs use extra CPU while
+/// they start. This is Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// If an unready pod's readiness last changed within this time after its start, the pod counts as never having been
-/// ready. Kubernetes' `--horizontal-pod-autoscaler-initial-readiness-delay`.
+/// ready. This is Kubernetes' `--horizontal-pod-autoscaler-initial-readiness-delay`.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
+
+/// The time span that one measurement of CPU usage covers (see `actors/leader/usage.rs`).
+const MEASUREMENT_WINDOW: SignedDuration = SignedDuration::from_secs(15);
 
 /// The controller of HorizontalPodAutoscalers.
 #[derive(Debug, Default)]
@@ -54,20 +57,23 @@ pub struct Autoscalers;
 
 /// The workload that is scaled.
 struct Target {
+    /// `spec.replicas`.
     replicas: i32,
+    /// `status.replicas`: the number of pods that exist.
     current_replicas: i32,
     selector: Labels,
     /// The same selector as `selector`, in the format of a URL's query.
     selector_text: String,
-    /// Makes the request that sets its size.
+    /// Builds the request that sets the workload's number of replicas.
     scale_request: fn(&ObjectKey, i32) -> Request,
 }
 
 /// The result of one metric.
-struct Measured {
+struct MetricResult {
     proposal: Proposal,
     /// The metric's name in messages, such as `cpu resource utilization (percentage of request)`.
     name: String,
+    /// The metric's entry in `status.currentMetrics`.
     status: Value,
 }
 
@@ -102,10 +108,10 @@ impl Controller for Autoscalers {
         let spec = scaler.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<HorizontalPodAutoscaler>(key))?;
         outcome.requeue_within(SYNC_INTERVAL);
-        let before = scaler.status.clone().unwrap_or_default();
+        let old_status = scaler.status.clone().unwrap_or_default();
         let mut status = HorizontalPodAutoscalerStatus {
             observed_generation: scaler.metadata.generation,
-            ..before.clone()
+            ..old_status.clone()
         };
         let metrics = spec.metrics.as_deref().unwrap_or_default();
         let mut history = History::of(scaler);
@@ -166,7 +172,7 @@ fn save_history_and_status(
 ) {
     if *history != History::of(scaler) {
         let text = json!(history).to_string();
-        let patch = json!({"metadata": {"annotations": {HISTORY: text}}});
+        let patch = json!({"metadata": {"annotations": {HISTORY_ANNOTATION: text}}});
         outcome.write(WRITER.patch::<HorizontalPodAutoscaler>(key, patch));
     }
     if scaler.status.as_ref() != Some(status) {
@@ -203,6 +209,7 @@ fn rescale_event(
 
 /// Finds the workload that an autoscaler scales, or returns why that is impossible.
 fn find_target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> {
+    /// `read` returns the workload's `spec.replicas`, `status.replicas` and selector.
     fn from_workload<T: Cached>(
         cache: &Cache,
         key: &ObjectKey,
@@ -259,7 +266,8 @@ fn find_target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, Str
     }
 }
 
-/// Decides the size, and records the reason in the status. Returns the reason for a change.
+/// Decides the number of replicas, and sets `status.desired_replicas` and the conditions. Returns the reason for the
+/// change, or an empty string if the number stays the same.
 fn decide_replicas(
     cache: &Cache,
     key: &ObjectKey,
@@ -275,7 +283,7 @@ fn decide_replicas(
         max: spec.max_replicas,
         behavior: spec.behavior.as_ref(),
     };
-    // A zero is left out when the status is stored.
+    // Use `None` for 0, because the stored status omits a 0.
     status.current_replicas = Some(target.current_replicas).filter(|existing| *existing > 0);
     status.desired_replicas = current;
     if current == 0 && bounds.min != 0 {
@@ -300,20 +308,20 @@ fn decide_replicas(
             return why.to_owned();
         }
     }
-    let Some((recommended, name)) = measure(cache, key, spec, target, status, now) else {
+    let Some((recommended, name)) = recommend(cache, key, spec, target, status, now) else {
         return String::new();
     };
-    let step = history.step(bounds, current, recommended, now);
-    let (reason, why): Explanation = step.able_to_scale;
+    let decision = history.decide(bounds, current, recommended, now);
+    let (reason, why): Explanation = decision.able_to_scale;
     set_condition(status, "AbleToScale", true, reason, why, now);
-    let (is_limited, (reason, why)) = step.scaling_limited;
+    let (is_limited, (reason, why)) = decision.scaling_limited;
     set_condition(status, "ScalingLimited", is_limited, reason, why, now);
-    status.desired_replicas = step.replicas;
-    if step.replicas == current {
+    status.desired_replicas = decision.replicas;
+    if decision.replicas == current {
         return String::new();
     }
-    history.record_change(bounds, step.replicas - current, now);
-    if step.replicas > current {
+    history.record_change(bounds, decision.replicas - current, now);
+    if decision.replicas > current {
         format!("{name} above target")
     } else {
         "All metrics below target".to_owned()
@@ -321,7 +329,7 @@ fn decide_replicas(
 }
 
 /// The largest number of replicas that any metric proposes, and the metric's name. `None` if there is too little data.
-fn measure(
+fn recommend(
     cache: &Cache,
     key: &ObjectKey,
     spec: &HorizontalPodAutoscalerSpec,
@@ -334,8 +342,8 @@ fn measure(
     let metrics = spec.metrics.as_deref().unwrap_or_default();
     let (mut results, mut failures) = (Vec::new(), Vec::new());
     for metric in metrics {
-        let custom_result = outside::measure(cache, metric, &key.namespace, target, &pods);
-        let measured = custom_result
+        let outside_result = outside::measure(cache, metric, &key.namespace, target, &pods);
+        let measured = outside_result
             .unwrap_or_else(|| measure_resource(cache, metric, &pods, target.replicas, now));
         match measured {
             Ok(measured) => results.push(measured),
@@ -373,7 +381,7 @@ fn measure_resource(
     pods: &[&Pod],
     current: i32,
     now: Timestamp,
-) -> Result<Measured, (&'static str, String)> {
+) -> Result<MetricResult, (&'static str, String)> {
     let (resource, container, goal, failure) = match (&metric.resource, &metric.container_resource)
     {
         (Some(source), _) => (
@@ -417,7 +425,7 @@ fn measure_resource(
             "unable to get metrics for resource {resource}: {why}"
         ))
     })?;
-    let average = quota::text(resource, quota::amount(resource, proposal.average));
+    let average = quota::format_amount(resource, quota::to_quantity(resource, proposal.average));
     let mut value = json!({"averageValue": average});
     let mut name = format!("{resource} resource");
     if matches!(goal, Goal::Utilization(_)) {
@@ -430,7 +438,7 @@ fn measure_resource(
         Some(container) => json!({"type": "ContainerResource",
             "containerResource": {"name": resource, "container": container, "current": value}}),
     };
-    Ok(Measured {
+    Ok(MetricResult {
         proposal,
         name,
         status,
@@ -498,7 +506,7 @@ fn sample_pod(
     }
     let node = node_name(pod).and_then(|node| cache.usage().get(node));
     let used = node.and_then(|node| node.pods.get(pod.metadata.uid.as_deref()?));
-    let amount = |used: &Used| match resource {
+    let amount = |used: &ResourceUsage| match resource {
         "cpu" => used.cpu_nanos.div_ceil(1_000_000),
         _ => used.memory_bytes,
     };
@@ -513,28 +521,28 @@ fn sample_pod(
     })
 }
 
-/// Whether a pod's CPU time still reflects its start-up.
+/// Whether a pod is still starting, so that its CPU usage is not representative.
 fn is_starting(pod: &Pod, now: Timestamp) -> bool {
-    let started = pod
+    let start_time = pod
         .status
         .as_ref()
         .and_then(|status| status.start_time.as_ref());
-    let (Some(ready), Some(started)) = (condition(pod, "Ready"), started) else {
+    let (Some(ready), Some(start_time)) = (condition(pod, "Ready"), start_time) else {
         return true;
     };
-    let since = ready
+    let ready_changed_at = ready
         .last_transition_time
         .as_ref()
-        .map_or(started.0, |time| time.0);
+        .map_or(start_time.0, |time| time.0);
     let is_ready = ready.status == "True";
-    if now.duration_since(started.0) < CPU_INITIALIZATION_PERIOD {
+    if now.duration_since(start_time.0) < CPU_INITIALIZATION_PERIOD {
         // The measurement must not include the time before the pod was ready.
-        return !is_ready || now.duration_since(since) < SignedDuration::from_secs(15);
+        return !is_ready || now.duration_since(ready_changed_at) < MEASUREMENT_WINDOW;
     }
-    !is_ready && since.duration_since(started.0) < INITIAL_READINESS_DELAY
+    !is_ready && ready_changed_at.duration_since(start_time.0) < INITIAL_READINESS_DELAY
 }
 
-/// Sets a condition.
+/// Sets a condition. Its transition time changes only if `is_true` changes.
 fn set_condition(
     status: &mut HorizontalPodAutoscalerStatus,
     kind: &str,

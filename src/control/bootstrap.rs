@@ -1,4 +1,4 @@
-//! Creates what every cluster has from the start: the range of its Services, four namespaces, a ServiceAccount
+//! Creates what every cluster has from the start: the address range of its Services, four namespaces, a ServiceAccount
 //! `default` in every namespace, a default StorageClass, two PriorityClasses, and the FlowSchemas and priority levels
 //! that clients expect.
 //!
@@ -14,7 +14,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use rand::RngCore;
 use serde_json::json;
 
-use super::flow_schemas::{has_level, is_level};
+use super::flow_schemas::{is_priority_level, priority_level_exists};
 use super::volumes::local_path;
 use super::{Controller, Outcome, ReconcileError, RootCa};
 use crate::resource::cache::{Cached, Change, CustomObject};
@@ -29,20 +29,20 @@ const WRITER: Writer = Writer {
 };
 /// The namespaces that exist in every Kubernetes cluster.
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
-const SERVICE_ACCOUNT: &str = "default";
-/// The key whose reconciliation also creates the cluster-scoped objects.
-const DEFAULT_KEY: &str = "default";
+const DEFAULT_SERVICE_ACCOUNT: &str = "default";
+/// The namespace whose reconciliation also creates the cluster-scoped objects.
+const DEFAULT_NAMESPACE: &str = "default";
 
 /// The ServiceCIDR that every Kubernetes cluster has.
 const SERVICE_CIDR: &str = "kubernetes";
 
-/// The controller of these objects. Its keys are namespaces.
+/// The controller that creates a cluster's initial objects. Each key that it reconciles is a namespace.
 #[derive(Debug)]
 pub struct Bootstrap {
     /// The address ranges for the Services of a new cluster. They are stored in the ServiceCIDR `kubernetes`, so later
     /// leaders use the same ranges.
     pub service_ranges: Vec<String>,
-    /// The authority of the API's certificates, if there is one.
+    /// The certificate authority of the API's certificates, if there is one.
     pub root_ca: RootCa,
 }
 
@@ -68,10 +68,12 @@ impl Controller for Bootstrap {
             | ServiceCIDR::PREFIX
             | PriorityClass::PREFIX
             | FlowSchema::PREFIX => {
-                vec![ObjectKey::new("", DEFAULT_KEY)]
+                vec![ObjectKey::new("", DEFAULT_NAMESPACE)]
             }
-            CustomObject::PREFIX if change.is_deleted_or_deleting && is_level(&change.key) => {
-                vec![ObjectKey::new("", DEFAULT_KEY)]
+            CustomObject::PREFIX
+                if change.is_deleted_or_deleting && is_priority_level(&change.key) =>
+            {
+                vec![ObjectKey::new("", DEFAULT_NAMESPACE)]
             }
             _ => Vec::new(),
         }
@@ -95,17 +97,17 @@ impl Controller for Bootstrap {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let object = |kind: &str, meta| json!({"apiVersion": "v1", "kind": kind, "metadata": meta});
-        // The ServiceCIDR is written before the first namespace, so no Service can be created before it.
+        // The ServiceCIDR is written before the first namespace, so no Service can be created before the ServiceCIDR.
         let range = ObjectKey::new("", SERVICE_CIDR);
-        if key.name == DEFAULT_KEY && cache.get::<ServiceCIDR>(&range).is_none() {
+        if key.name == DEFAULT_NAMESPACE && cache.get::<ServiceCIDR>(&range).is_none() {
             let mut range = json!({
                 "apiVersion": "networking.k8s.io/v1",
                 "kind": "ServiceCIDR",
                 "metadata": {"name": SERVICE_CIDR},
                 "spec": {"cidrs": self.service_ranges},
             });
-            // Pods cannot be created before the ServiceCIDR either. So an annotation on the ServiceCIDR can tell all new
-            // pods whether this cluster issues tokens.
+            // Pods cannot be created before the ServiceCIDR either. So an annotation on the ServiceCIDR can record, for
+            // the creation of every pod, whether this cluster issues ServiceAccount tokens.
             if self.root_ca.exists() {
                 range["metadata"]["annotations"] = json!({TOKENS_ANNOTATION: "true"});
             }
@@ -117,9 +119,9 @@ impl Controller for Bootstrap {
                 outcome.write(WRITER.create(ResourceName::of::<Namespace>(), "", namespace));
             }
             Some(namespace) if namespace.metadata.deletion_timestamp.is_none() => {
-                let account = ObjectKey::new(&key.name, SERVICE_ACCOUNT);
+                let account = ObjectKey::new(&key.name, DEFAULT_SERVICE_ACCOUNT);
                 if cache.get::<ServiceAccount>(&account).is_none() {
-                    let meta = json!({"name": SERVICE_ACCOUNT, "namespace": key.name});
+                    let meta = json!({"name": DEFAULT_SERVICE_ACCOUNT, "namespace": key.name});
                     let account = object("ServiceAccount", meta);
                     outcome.write(WRITER.create(
                         ResourceName::of::<ServiceAccount>(),
@@ -131,13 +133,13 @@ impl Controller for Bootstrap {
             _ => {}
         }
         let class = ObjectKey::new("", local_path::CLASS);
-        if key.name == DEFAULT_KEY && cache.get::<StorageClass>(&class).is_none() {
+        if key.name == DEFAULT_NAMESPACE && cache.get::<StorageClass>(&class).is_none() {
             let resource = ResourceName::of::<StorageClass>();
             outcome.write(WRITER.create(resource, "", local_path::default_class()));
         }
         for (name, value, description) in SYSTEM_CLASSES {
             let class = ObjectKey::new("", name);
-            if key.name == DEFAULT_KEY && cache.get::<PriorityClass>(&class).is_none() {
+            if key.name == DEFAULT_NAMESPACE && cache.get::<PriorityClass>(&class).is_none() {
                 let class = json!({
                     "apiVersion": "scheduling.k8s.io/v1",
                     "kind": "PriorityClass",
@@ -148,19 +150,20 @@ impl Controller for Bootstrap {
                 outcome.write(WRITER.create(ResourceName::of::<PriorityClass>(), "", class));
             }
         }
-        if key.name == DEFAULT_KEY {
+        if key.name == DEFAULT_NAMESPACE {
             create_flow_objects(cache, &mut outcome);
         }
         Ok(outcome)
     }
 }
 
+/// Creates the missing default FlowSchemas and PriorityLevelConfigurations.
 fn create_flow_objects(cache: &Cache, outcome: &mut Outcome) {
     for (plural, object) in flow_control::default_objects() {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let exists = match plural {
             "flowschemas" => cache.get::<FlowSchema>(&ObjectKey::new("", name)).is_some(),
-            _ => has_level(cache, name),
+            _ => priority_level_exists(cache, name),
         };
         if !exists {
             let resource = ResourceName::new(flow::GROUP, "v1", plural);
@@ -198,9 +201,10 @@ mod tests {
         let names: Vec<_> = namespaces.map(|(key, _)| key.name.as_str()).collect();
         assert_eq!(names, expected);
         let accounts = world.cache.list::<ServiceAccount>();
-        let with_account: Vec<_> = accounts.map(|(key, _)| key.namespace.as_str()).collect();
+        let namespaces_with_account: Vec<_> =
+            accounts.map(|(key, _)| key.namespace.as_str()).collect();
         assert_eq!(
-            with_account,
+            namespaces_with_account,
             [
                 "default",
                 "kube-node-lease",

@@ -11,39 +11,39 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
-use super::patches::{controller_reference, set_owners};
+use super::patches::{controller_reference, owners_patch};
 use super::{Adopters, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, Owner, controller_of};
 use crate::resource::selector::{Labels, selects};
 use crate::resource::{Cache, ObjectKey, Writer};
 
-/// Objects with their keys, as the cache hands them out.
-pub(crate) type Claimed<'a, T> = Vec<(&'a ObjectKey, &'a Arc<T>)>;
+/// The objects that a manager controls, with their keys.
+pub(crate) type ManagedObjects<'a, T> = Vec<(&'a ObjectKey, &'a Arc<T>)>;
 
-/// A kind whose objects manage others, selected by labels.
-pub(crate) trait Claims: Cached + Resource {
+/// A kind whose objects manage other objects, which they select by labels.
+pub(crate) trait HasSelector: Cached + Resource {
     /// `spec.selector`.
     fn selector(&self) -> Option<Cow<'_, LabelSelector>>;
 }
 
-macro_rules! claims {
+macro_rules! impl_has_selector {
     ($($kind:ty),+) => {
-        $(impl Claims for $kind {
+        $(impl HasSelector for $kind {
             fn selector(&self) -> Option<Cow<'_, LabelSelector>> {
                 Some(Cow::Borrowed(&self.spec.as_ref()?.selector))
             }
         })+
     };
 }
-claims!(DaemonSet, Deployment, ReplicaSet, StatefulSet);
+impl_has_selector!(DaemonSet, Deployment, ReplicaSet, StatefulSet);
 
-impl Claims for Job {
+impl HasSelector for Job {
     fn selector(&self) -> Option<Cow<'_, LabelSelector>> {
         self.spec.as_ref()?.selector.as_ref().map(Cow::Borrowed)
     }
 }
 
-impl Claims for ReplicationController {
+impl HasSelector for ReplicationController {
     fn selector(&self) -> Option<Cow<'_, LabelSelector>> {
         let labels = self.spec.as_ref()?.selector.clone()?;
         Some(Cow::Owned(LabelSelector {
@@ -57,7 +57,7 @@ impl Claims for ReplicationController {
 /// selectors, a batch takes a few milliseconds.
 const CANDIDATES_MAX: usize = 500;
 
-/// Keys of the `T` objects that manage a changed object, or did so before.
+/// Keys of the `T` objects that are the controller of a changed object, or were its controller before the change.
 pub(crate) fn managers<T: Resource>(change: &Change) -> Vec<ObjectKey> {
     owners_matching::<T>(change, |owner| owner.controller)
 }
@@ -85,9 +85,10 @@ pub(crate) fn is_orphan<D: Cached>(change: &Change, cache: &Cache) -> bool {
     change.prefix == D::PREFIX && object.is_some_and(|o| controller_of(o.meta()).is_none())
 }
 
-/// Finds the `T` objects whose selector matches the orphan `D` with this key. Checks at most [`CANDIDATES_MAX`] objects
-/// in the orphan's namespace, starting after `last`.
-pub(crate) fn adopters<T: Claims, D: Cached>(
+/// Finds the `T` objects whose selector matches the orphan `D` with this key. An orphan is an object without a
+/// controller. Checks at most [`CANDIDATES_MAX`] objects in the orphan's namespace, starting after `last`, the key at
+/// which the previous batch ended.
+pub(crate) fn adopters<T: HasSelector, D: Cached>(
     key: &ObjectKey,
     cache: &Cache,
     last: Option<&ObjectKey>,
@@ -114,7 +115,7 @@ pub(crate) fn adopters<T: Claims, D: Cached>(
     adopters
 }
 
-/// An object that manages others by a selector.
+/// Adopts and releases objects on behalf of one owner, according to the owner's selector.
 pub(crate) struct ControllerRefManager<'a> {
     writer: Writer,
     api_version: &'static str,
@@ -126,7 +127,7 @@ pub(crate) struct ControllerRefManager<'a> {
 
 impl<'a> ControllerRefManager<'a> {
     /// Creates the manager for an object. `writer` writes its adoptions and releases.
-    pub(crate) fn of<T: Claims>(
+    pub(crate) fn of<T: HasSelector>(
         writer: Writer,
         key: &'a ObjectKey,
         object: &'a T,
@@ -148,12 +149,12 @@ impl<'a> ControllerRefManager<'a> {
         })
     }
 
-    /// The metadata of the object that manages the others.
+    /// The owner's metadata.
     pub(crate) fn meta(&self) -> &'a ObjectMeta {
         self.meta
     }
 
-    /// Whether its selector names this label.
+    /// Whether the owner's selector has a requirement on this label.
     pub(crate) fn selects_by(&self, label: &str) -> bool {
         self.selector.has_requirement_on(label)
     }
@@ -165,7 +166,7 @@ impl<'a> ControllerRefManager<'a> {
         cache: &'c Cache,
         may_adopt: impl Fn(&T) -> bool,
         outcome: &mut Outcome,
-    ) -> Claimed<'c, T> {
+    ) -> ManagedObjects<'c, T> {
         let uid = self.meta.uid.as_deref().unwrap_or_default();
         let matches = |object: &T| self.selector.matches(object.meta().labels.as_ref());
         let mut claimed = Vec::new();
@@ -178,8 +179,11 @@ impl<'a> ControllerRefManager<'a> {
                 claimed.push((key, object));
             } else if meta.deletion_timestamp.is_none() && !outcome.is_full() {
                 let owners = meta.owner_references.iter().flatten();
-                let others: Vec<_> = owners.filter(|o| o.uid != uid).cloned().collect();
-                outcome.write(self.writer.patch::<T>(key, set_owners(meta, &others)));
+                let other_owners: Vec<_> = owners.filter(|o| o.uid != uid).cloned().collect();
+                outcome.write(
+                    self.writer
+                        .patch::<T>(key, owners_patch(meta, &other_owners)),
+                );
             }
         }
         if self.meta.deletion_timestamp.is_some() {
@@ -194,7 +198,7 @@ impl<'a> ControllerRefManager<'a> {
                 let mut owners = meta.owner_references.clone().unwrap_or_default();
                 owners.retain(|owner| owner.uid != uid);
                 owners.push(controller_reference(self.api_version, self.kind, self.meta));
-                outcome.write(self.writer.patch::<T>(key, set_owners(meta, &owners)));
+                outcome.write(self.writer.patch::<T>(key, owners_patch(meta, &owners)));
             }
         }
         claimed

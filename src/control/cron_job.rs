@@ -1,7 +1,7 @@
 //! [`CronJobs`] starts Jobs on a schedule, and deletes old ones.
 //!
-//! Its state is in the Jobs themselves: each Job has its scheduled time in its name and in an annotation. So a Job is
-//! never started twice for the same time, even if the leader changes.
+//! The controller's state is in the Jobs themselves: each Job has its scheduled time in its name and in an annotation.
+//! So a Job is never started twice for the same time, even if the leader changes.
 
 #[cfg(test)]
 mod tests;
@@ -29,10 +29,12 @@ const COMPONENT: &str = "cronjob-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:cronjob-controller",
 };
-/// The time for which a Job was due.
+/// The annotation that holds the time at which a Job was scheduled to start.
 const SCHEDULED_ANNOTATION: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// How many successful and failed Jobs are kept by default, as in Kubernetes.
-const DEFAULT_HISTORY_LIMITS: [i32; 2] = [3, 1];
+/// How many successful Jobs are kept by default, as in Kubernetes.
+const SUCCESSFUL_JOBS_LIMIT_DEFAULT: i32 = 3;
+/// How many failed Jobs are kept by default, as in Kubernetes.
+const FAILED_JOBS_LIMIT_DEFAULT: i32 = 1;
 
 /// The controller of CronJobs.
 #[derive(Debug, Default)]
@@ -115,7 +117,7 @@ fn finished_condition(job: &Job) -> Option<&str> {
     Some(&finished.type_)
 }
 
-/// The time for which the CronJob started a Job; `None` for a Job that a user created from the template.
+/// The time at which a Job was scheduled to start; `None` for a Job that a user created from the template.
 fn scheduled_time(job: &Job) -> Option<Timestamp> {
     let time = job
         .metadata
@@ -133,7 +135,7 @@ impl<'a> Reconciliation<'a> {
             .collect()
     }
 
-    /// The last time for which a Job was due and was started.
+    /// The scheduled time of the newest Job that was started.
     fn last_scheduled(&self) -> Option<Timestamp> {
         let status = self.cron.status.as_ref();
         let recorded = status.and_then(|status| status.last_schedule_time.as_ref());
@@ -143,14 +145,12 @@ impl<'a> Reconciliation<'a> {
 
     /// Deletes the oldest finished Jobs beyond the history limits.
     fn delete_old_jobs(&mut self) {
-        let limits = [
-            self.spec.successful_jobs_history_limit,
-            self.spec.failed_jobs_history_limit,
-        ];
-        for (kind, (limit, default)) in ["Complete", "Failed"]
-            .into_iter()
-            .zip(limits.into_iter().zip(DEFAULT_HISTORY_LIMITS))
-        {
+        let successful_limit = self.spec.successful_jobs_history_limit;
+        let failed_limit = self.spec.failed_jobs_history_limit;
+        for (kind, limit, default) in [
+            ("Complete", successful_limit, SUCCESSFUL_JOBS_LIMIT_DEFAULT),
+            ("Failed", failed_limit, FAILED_JOBS_LIMIT_DEFAULT),
+        ] {
             let limit = usize::try_from(limit.unwrap_or(default)).unwrap_or_default();
             let mut finished: Vec<_> = self.jobs.clone();
             finished.retain(|(_, job)| finished_condition(job) == Some(kind));
@@ -186,15 +186,15 @@ impl<'a> Reconciliation<'a> {
         event(source, level, reason, message, self.now, self.entropy)
     }
 
-    /// Writes the status if it changed, with Events about the Jobs that have finished.
+    /// Writes the status if it changed, with an Event if an active Job has finished.
     fn update_status(&mut self) {
-        let before = self.cron.status.clone().unwrap_or_default();
+        let old_status = self.cron.status.clone().unwrap_or_default();
         let active: Vec<Value> = self
             .active_jobs()
             .iter()
-            .map(|(_, job)| reference(job))
+            .map(|(_, job)| job_reference(job))
             .collect();
-        let recorded_active: Vec<Value> = before
+        let recorded_active: Vec<Value> = old_status
             .active
             .iter()
             .flatten()
@@ -206,7 +206,9 @@ impl<'a> Reconciliation<'a> {
             .filter(|(_, job)| finished_condition(job) == Some("Complete"));
         let last_success =
             last_success.filter_map(|(_, job)| job.status.as_ref()?.completion_time.clone());
-        let last_success = last_success.max().max(before.last_successful_time.clone());
+        let last_success = last_success
+            .max()
+            .max(old_status.last_successful_time.clone());
         let last_schedule = self.last_scheduled().map(Time);
         let uids = |list: &[Value]| {
             list.iter()
@@ -214,8 +216,8 @@ impl<'a> Reconciliation<'a> {
                 .collect::<Vec<_>>()
         };
         if uids(&active) == uids(&recorded_active)
-            && last_success == before.last_successful_time
-            && last_schedule == before.last_schedule_time
+            && last_success == old_status.last_successful_time
+            && last_schedule == old_status.last_schedule_time
         {
             return;
         }
@@ -264,13 +266,13 @@ impl<'a> Reconciliation<'a> {
         }
         let created = self.cron.metadata.creation_timestamp.as_ref();
         let created = created.map_or(self.now, |time| time.0);
-        let mut since = self.last_scheduled().unwrap_or(created);
+        let mut missed_since = self.last_scheduled().unwrap_or(created);
         if let Some(deadline) = self.spec.starting_deadline_seconds {
-            // Starts that were due before this time are skipped.
+            // A Job that was due before `oldest` has missed its deadline, and is skipped.
             let oldest = self.now.checked_sub(SignedDuration::from_secs(deadline));
-            since = since.max(oldest.unwrap_or(since));
+            missed_since = missed_since.max(oldest.unwrap_or(missed_since));
         }
-        let Some(due) = schedule.last(since, self.now, &zone) else {
+        let Some(due) = schedule.latest_due(missed_since, self.now, &zone) else {
             return;
         };
         let active = self.active_jobs();
@@ -283,6 +285,7 @@ impl<'a> Reconciliation<'a> {
     }
 
     fn create_job(&mut self, due: Timestamp, zone: &TimeZone) {
+        // As in Kubernetes, the name ends with the scheduled time in minutes since the Unix epoch.
         let name = format!("{}-{}", self.key.name, due.as_second() / 60);
         let template = &self.spec.job_template;
         let mut metadata = json!(template.metadata);
@@ -304,7 +307,7 @@ impl<'a> Reconciliation<'a> {
     }
 }
 
-/// The time as RFC 3339 in its own time zone, as Kubernetes writes it.
+/// The time as RFC 3339 in the given time zone, as Kubernetes writes it.
 fn format_in_zone(time: Timestamp, zone: &TimeZone) -> String {
     let time = whole_second(time);
     if *zone == TimeZone::UTC {
@@ -315,7 +318,7 @@ fn format_in_zone(time: Timestamp, zone: &TimeZone) -> String {
 }
 
 /// The `ObjectReference` by which the status names a Job.
-fn reference(job: &Job) -> Value {
+fn job_reference(job: &Job) -> Value {
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",

@@ -1,5 +1,5 @@
 //! Deletes all objects of a custom resource whose definition is being deleted, then lets the deletion of the definition
-//! finish. The write path rejects new objects during that time, so their number only falls.
+//! finish. The API rejects new objects of that resource during that time, so the number of objects only decreases.
 //!
 //! When a definition is deleted, its names become free for other definitions. This controller then triggers a new name
 //! check for each definition that is not established yet.
@@ -9,7 +9,7 @@ use rand::RngCore;
 use serde_json::json;
 
 use super::kinds::has_finalizer;
-use super::patches::without_finalizers;
+use super::patches::remove_finalizers_patch;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, CustomDefinition, CustomObject};
 use crate::resource::plan::CLEANUP_FINALIZER;
@@ -23,6 +23,12 @@ const WRITER: Writer = Writer {
 #[derive(Debug, Default)]
 pub struct CustomResources;
 
+/// The name of the definition that a custom object belongs to.
+fn definition_name(object_key: &ObjectKey) -> &str {
+    let (definition_name, _) = CustomObject::split_key(object_key);
+    definition_name
+}
+
 impl Controller for CustomResources {
     fn name(&self) -> &'static str {
         "customresource-controller"
@@ -32,16 +38,18 @@ impl Controller for CustomResources {
         match change.prefix.as_str() {
             CustomDefinition::PREFIX => {
                 let is_pending = |definition: &CustomDefinition| !definition.is_established();
-                let others = cache
+                let pending_definitions = cache
                     .list::<CustomDefinition>()
                     .filter(|(_, d)| is_pending(d));
-                let others = others
+                let pending_definitions = pending_definitions
                     .map(|(key, _)| key.clone())
                     .filter(|_| change.is_deleted_or_deleting);
-                std::iter::once(change.key.clone()).chain(others).collect()
+                std::iter::once(change.key.clone())
+                    .chain(pending_definitions)
+                    .collect()
             }
             CustomObject::PREFIX if change.is_deleted_or_deleting => {
-                let key = ObjectKey::new("", CustomObject::names(&change.key).0);
+                let key = ObjectKey::new("", definition_name(&change.key));
                 let is_terminating = |definition: &CustomDefinition| {
                     definition.metadata.deletion_timestamp.is_some()
                 };
@@ -72,7 +80,7 @@ impl Controller for CustomResources {
         let meta = &definition.metadata;
         if meta.deletion_timestamp.is_none() {
             if !definition.is_established() && !definition.has_name_conflict(cache) {
-                // An empty patch makes the write path check the names again.
+                // An empty patch makes the API check the definition's names again.
                 outcome.write(WRITER.patch::<CustomDefinition>(key, json!({})));
             }
             return Ok(outcome);
@@ -80,31 +88,29 @@ impl Controller for CustomResources {
         if !has_finalizer(meta, CLEANUP_FINALIZER) {
             return Ok(outcome);
         }
-        let belongs_to =
-            |key: &ObjectKey, definition_name: &str| CustomObject::names(key).0 == definition_name;
         let mut objects = cache
             .list::<CustomObject>()
-            .filter(|(object, _)| belongs_to(object, &key.name));
+            .filter(|(object_key, _)| definition_name(object_key) == key.name);
         let mut has_objects = false;
-        for (object, value) in &mut objects {
+        for (object_key, object) in &mut objects {
             has_objects = true;
             if outcome.is_full() {
                 break;
             }
-            if value.metadata.deletion_timestamp.is_none() {
+            if object.metadata.deletion_timestamp.is_none() {
                 let deletion = Deletion {
                     propagation_policy: Some("Background".into()),
                     ..Deletion::default()
                 };
                 outcome.write(WRITER.delete_with_options::<CustomObject>(
-                    object,
-                    &value.metadata,
+                    object_key,
+                    &object.metadata,
                     deletion,
                 ));
             }
         }
         if !has_objects {
-            let patch = without_finalizers(meta, &[CLEANUP_FINALIZER]);
+            let patch = remove_finalizers_patch(meta, &[CLEANUP_FINALIZER]);
             outcome.write(WRITER.patch::<CustomDefinition>(key, patch));
         }
         Ok(outcome)
@@ -121,7 +127,7 @@ mod tests {
     use k8s_openapi::api::core::v1::ConfigMap;
     use serde_json::Value;
 
-    const PREFIX: &str = "customresourcedefinitions.apiextensions.k8s.io";
+    const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 
     fn define(world: &mut World, plural: &str, kind: &str) {
         let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
@@ -130,7 +136,7 @@ mod tests {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}],
         });
         let metadata = json!({"name": format!("{plural}.example.com")});
-        world.create(PREFIX, json!({"metadata": metadata, "spec": spec}));
+        world.create(DEFINITIONS, json!({"metadata": metadata, "spec": spec}));
     }
 
     /// Creates a Frog with these owners; returns its UID.
@@ -152,13 +158,17 @@ mod tests {
         create_frog(&mut world, "a", json!([]));
         world.settle(&[&CustomResources]);
         assert!(world.get("frogs.example.com/default/a").is_some());
-        let key = format!("{PREFIX}//frogs.example.com");
+        let key = format!("{DEFINITIONS}//frogs.example.com");
         world.delete(&key, "Background");
         assert!(world.get(&key).is_some());
         world.settle(&[&CustomResources]);
         assert!(world.get("frogs.example.com/default/a").is_none());
         assert!(world.get(&key).is_none());
-        assert!(world.get(&format!("{PREFIX}//newts.example.com")).is_some());
+        assert!(
+            world
+                .get(&format!("{DEFINITIONS}//newts.example.com"))
+                .is_some()
+        );
     }
 
     #[test]
@@ -167,7 +177,7 @@ mod tests {
         define(&mut world, "frogs", "Frog");
         define(&mut world, "toads", "Frog");
         world.settle(&[&CustomResources]);
-        let established = |world: &World| {
+        let is_established = |world: &World| {
             let key = ObjectKey::new("", "toads.example.com");
             world
                 .cache
@@ -175,10 +185,10 @@ mod tests {
                 .unwrap()
                 .is_established()
         };
-        assert!(!established(&world));
-        world.delete(&format!("{PREFIX}//frogs.example.com"), "Background");
+        assert!(!is_established(&world));
+        world.delete(&format!("{DEFINITIONS}//frogs.example.com"), "Background");
         world.settle(&[&CustomResources]);
-        assert!(established(&world));
+        assert!(is_established(&world));
     }
 
     #[test]
@@ -191,9 +201,9 @@ mod tests {
         let metadata =
             json!({"name": "m", "namespace": "default", "ownerReferences": owner("child", &child)});
         world.create("configmaps", json!({ "metadata": metadata }));
-        let maps = GarbageCollector::<Partial<ConfigMap>>::default();
-        let objects = GarbageCollector::<CustomObject>::default();
-        world.settle(&[&maps, &objects]);
+        let config_map_collector = GarbageCollector::<Partial<ConfigMap>>::default();
+        let object_collector = GarbageCollector::<CustomObject>::default();
+        world.settle(&[&config_map_collector, &object_collector]);
         assert!(world.get("configmaps/default/m").is_some());
         let deletion = Deletion {
             propagation_policy: Some("Foreground".into()),
@@ -208,8 +218,11 @@ mod tests {
             .clone();
         world.submit(&WRITER.delete_with_options::<CustomObject>(&key, &meta, deletion));
         let child_exists = |world: &World| world.get("frogs.example.com/default/child").is_some();
-        assert!(child_exists(&world), "the child is not collected yet");
-        world.settle(&[&maps, &objects]);
+        assert!(
+            child_exists(&world),
+            "the child should exist until the garbage collector runs"
+        );
+        world.settle(&[&config_map_collector, &object_collector]);
         for gone in [
             "frogs.example.com/default/parent",
             "frogs.example.com/default/child",

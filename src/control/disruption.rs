@@ -18,7 +18,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::patches::at_this_version;
+use super::patches::version_precondition;
 use super::replicas::resolve_int_or_percent;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_active, is_ready};
@@ -30,7 +30,7 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:disruption-controller",
 };
-/// How long an evicted pod counts as gone while the cache does not show its deletion (Kubernetes' `DeletionTimeout`).
+/// How long an evicted pod counts as disrupted if the cache does not show its deletion (Kubernetes' `DeletionTimeout`).
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_secs(120);
 
 /// The controller of PodDisruptionBudgets.
@@ -102,15 +102,16 @@ impl Controller for DisruptionBudgets {
         if budget.status.as_ref() != Some(&status) {
             let mut patch = json!(status);
             // A merge patch removes an entry only if the patch sets the entry to null.
-            let previous = old_status.disrupted_pods.into_iter().flatten();
-            for (name, _) in previous {
+            let previously_disrupted = old_status.disrupted_pods.into_iter().flatten();
+            for (name, _) in previously_disrupted {
                 if patch["disruptedPods"][&name].is_null() {
                     patch["disruptedPods"][&name] = Value::Null;
                 }
             }
             // Patch only this version of the budget. If an eviction has lowered `disruptionsAllowed` in the meantime,
             // the new status is outdated, and the patch must fail.
-            let patch = json!({ "metadata": at_this_version(&budget.metadata), "status": patch });
+            let patch =
+                json!({ "metadata": version_precondition(&budget.metadata), "status": patch });
             outcome.write(WRITER.patch::<PodDisruptionBudget>(key, patch).on("status"));
         }
         Ok(outcome)
@@ -136,20 +137,20 @@ fn selected_pods<'a>(
     Ok(pods.collect())
 }
 
-/// The evicted pods whose deletion is not visible yet.
+/// The evicted pods whose deletion the cache does not show yet, each with the time of its eviction.
 fn still_disrupted(
     old_status: &PodDisruptionBudgetStatus,
     pods: &[PodEntry<'_>],
     now: Timestamp,
     outcome: &mut Outcome,
 ) -> BTreeMap<String, Time> {
-    let alive = pods.iter().filter(|(_, pod)| is_active(pod));
-    let alive: BTreeSet<&str> = alive.map(|(key, _)| key.name.as_str()).collect();
+    let active_pods = pods.iter().filter(|(_, pod)| is_active(pod));
+    let active_pods: BTreeSet<&str> = active_pods.map(|(key, _)| key.name.as_str()).collect();
     let mut disrupted = old_status.disrupted_pods.clone().unwrap_or_default();
-    disrupted.retain(|name, since| {
-        let remaining = DELETION_TIMEOUT - now.duration_since(since.0);
+    disrupted.retain(|name, evicted_at| {
+        let remaining = DELETION_TIMEOUT - now.duration_since(evicted_at.0);
         let remaining = Duration::try_from(remaining).unwrap_or_default();
-        let is_pending = alive.contains(name.as_str()) && !remaining.is_zero();
+        let is_pending = active_pods.contains(name.as_str()) && !remaining.is_zero();
         if is_pending {
             outcome.requeue_within(remaining);
         }
@@ -164,18 +165,22 @@ fn expected_and_desired_healthy(
     pods: &[PodEntry<'_>],
     spec: &PodDisruptionBudgetSpec,
 ) -> (i32, i32) {
+    let round_up = true;
     if let Some(max_unavailable) = &spec.max_unavailable {
         let expected = expected_scale(cache, pods);
         return (
             expected,
-            (expected - resolve_int_or_percent(max_unavailable, expected, true)).max(0),
+            (expected - resolve_int_or_percent(max_unavailable, expected, round_up)).max(0),
         );
     }
     match &spec.min_available {
         Some(IntOrString::Int(min_available)) => (pods.len() as i32, *min_available),
         Some(percent) => {
             let expected = expected_scale(cache, pods);
-            (expected, resolve_int_or_percent(percent, expected, true))
+            (
+                expected,
+                resolve_int_or_percent(percent, expected, round_up),
+            )
         }
         None => (pods.len() as i32, 1),
     }
@@ -183,19 +188,20 @@ fn expected_and_desired_healthy(
 
 /// The sum of the desired replicas of the pods' controllers. A pod that has no scalable controller adds 1 to the sum.
 fn expected_scale(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
-    let mut sizes = BTreeMap::new();
+    let mut replicas_by_uid = BTreeMap::new();
     for (key, pod) in pods {
         let scale = controller_of(&pod.metadata).and_then(|owner| {
             let key = ObjectKey::new(&key.namespace, &owner.name);
             controller_scale(cache, &key, &owner.kind)
         });
         let (uid, size) = scale.unwrap_or((pod.metadata.uid.as_deref(), 1));
-        sizes.insert(uid, size);
+        replicas_by_uid.insert(uid, size);
     }
-    sizes.into_values().fold(0, i32::saturating_add)
+    replicas_by_uid.into_values().fold(0, i32::saturating_add)
 }
 
-/// The UID of the object that defines a controller's desired replicas, and the number of these replicas.
+/// The UID and the desired replicas of a pod's controller. For a ReplicaSet that belongs to a Deployment, both values
+/// come from the Deployment.
 fn controller_scale<'a>(
     cache: &'a Cache,
     key: &ObjectKey,

@@ -1,7 +1,7 @@
 //! Drops v1 Events if a source (a component such as the scheduler) writes too many, as Kubernetes' event recorder does.
 //!
-//! There are two limits. About one object, a source may write 25 Events, and then one Event every five minutes
-//! (client-go, `record.EventSourceObjectSpamFilter`). About all objects together, it may write 50 Events per second
+//! There are two limits. A source may write 25 Events about one object, and then one Event every five minutes
+//! (client-go, `record.EventSourceObjectSpamFilter`). It may write 50 Events per second about all objects together
 //! (`--kube-api-qps` of kube-scheduler and kube-controller-manager).
 //!
 //! Without these limits, a Deployment of a million pods would cause two Events per pod. No user would read those
@@ -19,13 +19,13 @@ use crate::resource::{Request, Verb};
 const OBJECT_BURST: f64 = 25.0;
 /// The rate limit for one object after the burst, in Events per second (client-go, `defaultSpamQPS`).
 const OBJECT_PER_SECOND: f64 = 1.0 / 300.0;
-/// The burst for all objects together: a few thousand pods may be created at once, and each gets its Events.
+/// The burst for all objects together. It is large, so that each pod gets its Events when many are created at once.
 const GLOBAL_BURST: f64 = 2_000.0;
 /// The rate limit for all objects together. Kubernetes' scheduler has the same limit.
 const GLOBAL_PER_SECOND: f64 = 50.0;
-/// The maximum number of buckets in each of `recent` and `older`. If an object's bucket is dropped, the object gets a
-/// full burst again.
-const OBJECTS_MAX: usize = 2_048;
+/// The maximum number of buckets in each of [`EventFilter`]'s two maps. If an object's bucket is dropped, the object
+/// gets a full burst again.
+const BUCKETS_MAX: usize = 2_048;
 
 /// A token bucket: how many Events may still pass.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,8 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn take(&mut self, burst: f64, per_second: f64, now: Duration) -> bool {
+    /// Refills the bucket, and takes one token. Returns false if no token is left.
+    fn try_take(&mut self, burst: f64, per_second: f64, now: Duration) -> bool {
         let refill = now.saturating_sub(self.refilled_at).as_secs_f64() * per_second;
         self.tokens = (self.tokens + refill).min(burst);
         self.refilled_at = now;
@@ -53,7 +54,7 @@ pub struct EventFilter {
     global: Bucket,
     /// The recently used buckets, by source and object.
     recent: BTreeMap<String, Bucket>,
-    /// The buckets that were used earlier. They are dropped when `recent` is full again.
+    /// The previous content of `recent`. Whenever `recent` is full, it replaces this map and starts empty.
     older: BTreeMap<String, Bucket>,
 }
 
@@ -81,8 +82,8 @@ impl EventFilter {
         let Verb::Create(event) = &event.verb else {
             return true;
         };
-        let key = key(event);
-        if self.recent.len() >= OBJECTS_MAX {
+        let key = bucket_key(event);
+        if self.recent.len() >= BUCKETS_MAX {
             self.older = std::mem::take(&mut self.recent);
         }
         let older_bucket = self.older.remove(&key);
@@ -92,13 +93,13 @@ impl EventFilter {
                 refilled_at: now,
             })
         });
-        bucket.take(OBJECT_BURST, OBJECT_PER_SECOND, now)
-            && self.global.take(GLOBAL_BURST, GLOBAL_PER_SECOND, now)
+        bucket.try_take(OBJECT_BURST, OBJECT_PER_SECOND, now)
+            && self.global.try_take(GLOBAL_BURST, GLOBAL_PER_SECOND, now)
     }
 }
 
 /// The key of an Event's bucket, made from the Event's source and the object that the Event is about.
-fn key(event: &Value) -> String {
+fn bucket_key(event: &Value) -> String {
     let object = &event["involvedObject"];
     let parts = [
         &event["source"]["component"],
@@ -139,7 +140,7 @@ mod tests {
             meta: &meta,
         };
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
-        let mut new_event = |_| event(source, Level::Normal, "Said", "so", now, &mut entropy);
+        let mut new_event = |_| event(source, Level::Normal, "Test", "text", now, &mut entropy);
         (0..count).map(&mut new_event).collect()
     }
 
@@ -169,12 +170,12 @@ mod tests {
     fn all_objects_together_get_fifty_events_per_second_after_a_burst() {
         let mut filter = EventFilter::default();
         let mut count_allowed = |now| {
-            let objects = (0..10_000).map(|at| format!("p{at}"));
+            let objects = (0..10_000).map(|n| format!("p{n}"));
             let all = objects.flat_map(|name| events("a", &name, 1)).collect();
             filter.retain_allowed(all, seconds(now)).len()
         };
         assert_eq!(count_allowed(0), 2_000);
         assert_eq!(count_allowed(10), 500);
-        assert!(filter.recent.len() + filter.older.len() <= 2 * OBJECTS_MAX);
+        assert!(filter.recent.len() + filter.older.len() <= 2 * BUCKETS_MAX);
     }
 }

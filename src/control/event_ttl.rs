@@ -14,20 +14,21 @@ use crate::resource::cache::split_key;
 use crate::resource::{Deletion, ObjectKey, Request, ResourceName, Verb, Writer};
 use crate::store;
 
-/// How long an event is kept after it was last seen (kube-apiserver's `--event-ttl` default).
+/// How long an Event is kept after it last occurred (kube-apiserver's `--event-ttl` default).
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// The maximum number of Events. They take about 10 MB of memory on every node that stores the cluster's state.
 const EVENTS_MAX: usize = 10_000;
-/// How far in the future an Event's time may be. Clocks do not differ by more, so a later time is wrong.
+/// How far in the future an Event's time may be. Clocks differ by less than this, so a later time is wrong.
 const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
-/// The maximum number of events deleted in one sweep. The next sweep follows at once and deletes more.
+/// The maximum number of Events deleted in one sweep (one call of [`EventTtl::sweep`]). The next sweep follows at once
+/// and deletes more.
 const SWEEP_EVENTS_MAX: usize = 1_000;
 const PREFIX: &str = "events/";
 const WRITER: Writer = Writer {
     user: "system:kagero:event-ttl",
 };
 
-/// Tracks when each event was last seen.
+/// Tracks when each Event was last seen, which is the time of its last occurrence.
 ///
 /// Invariant: `by_age` and `last_seen` hold the same pairs.
 #[derive(Debug, Default)]
@@ -38,28 +39,29 @@ pub struct EventTtl {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Times {
+struct EventTimes {
     last_timestamp: Option<Timestamp>,
     event_time: Option<Timestamp>,
-    metadata: Meta,
+    metadata: MetadataTimes,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Meta {
+struct MetadataTimes {
     creation_timestamp: Option<Timestamp>,
     deletion_timestamp: Option<Timestamp>,
 }
 
 impl EventTtl {
-    /// Records changes of the store, which must be in commit order. Ignores changes of objects that are not Events.
+    /// Records changes of the store, which must be in commit order. A `store::Event` is such a change, and not a v1
+    /// Event. Changes of objects that are not v1 Events are ignored.
     pub fn observe(&mut self, changes: &[store::Event], now: Timestamp) {
         for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
             self.track(&change.key, change.current.as_ref(), now);
         }
     }
 
-    /// Whether there are so many Events that a sweep should start at once. The threshold is half a sweep above
+    /// Whether there are so many Events that a sweep should start at once. The threshold is somewhat above
     /// `EVENTS_MAX`, so that a cluster at the limit does not sweep after every new Event.
     pub fn is_overfull(&self) -> bool {
         self.by_age.len() >= EVENTS_MAX + SWEEP_EVENTS_MAX / 2
@@ -71,7 +73,7 @@ impl EventTtl {
         let excess = self.by_age.len().saturating_sub(EVENTS_MAX);
         let events = self.by_age.iter().enumerate();
         let expired =
-            events.take_while(|(index, (seen, _))| *index < excess || is_expired(*seen, now));
+            events.take_while(|(index, (seen_at, _))| *index < excess || is_expired(*seen_at, now));
         let deletes = expired.map(|(_, (_, key))| {
             let verb = Verb::Delete(Deletion::default());
             let events = ResourceName::new("", "v1", "events");
@@ -88,31 +90,32 @@ impl EventTtl {
             self.by_age.remove(&(before, key.clone()));
         }
         let Some(record) = record else { return };
-        let times = serde_json::from_slice::<Times>(&record.value).ok();
-        // An event that is already being deleted waits for a finalizer. Deleting it again would only delay the others.
-        let is_terminating = |times: &Times| times.metadata.deletion_timestamp.is_some();
+        let times = serde_json::from_slice::<EventTimes>(&record.value).ok();
+        // An Event that is already being deleted waits for a finalizer. Deleting it again would only delay the deletion
+        // of other Events.
+        let is_terminating = |times: &EventTimes| times.metadata.deletion_timestamp.is_some();
         if times.as_ref().is_some_and(is_terminating) {
             return;
         }
-        // An event that cannot be read counts as very old, because it is of no use.
-        let seen = times.and_then(|times| last_seen(&times, now));
-        let seen = seen.unwrap_or(Timestamp::UNIX_EPOCH);
-        self.by_age.insert((seen, key.clone()));
-        self.last_seen.insert(key, seen);
+        // An Event that cannot be parsed is of no use, so it counts as very old.
+        let seen_at = times.and_then(|times| last_seen(&times, now));
+        let seen_at = seen_at.unwrap_or(Timestamp::UNIX_EPOCH);
+        self.by_age.insert((seen_at, key.clone()));
+        self.last_seen.insert(key, seen_at);
     }
 }
 
-fn is_expired(seen: Timestamp, now: Timestamp) -> bool {
-    now.duration_since(seen).unsigned_abs() > EVENT_AGE_MAX && now > seen
+fn is_expired(seen_at: Timestamp, now: Timestamp) -> bool {
+    now.duration_since(seen_at).unsigned_abs() > EVENT_AGE_MAX && now > seen_at
 }
 
 /// When an Event was last seen. A client may write any time, and an Event dated far in the future would outlive all
 /// other Events. So if the reported time is missing or too far in the future, the creation time is used.
-fn last_seen(times: &Times, now: Timestamp) -> Option<Timestamp> {
+fn last_seen(times: &EventTimes, now: Timestamp) -> Option<Timestamp> {
     let reported = times.last_timestamp.or(times.event_time);
     let reported = reported.filter(|time| time.duration_since(now) <= CLOCK_SKEW_MAX);
-    let seen = reported.or(times.metadata.creation_timestamp)?;
-    Some(seen.min(now))
+    let seen_at = reported.or(times.metadata.creation_timestamp)?;
+    Some(seen_at.min(now))
 }
 
 #[cfg(test)]
@@ -122,8 +125,8 @@ mod tests {
 
     use super::*;
 
-    fn event(name: &str, seen: Option<&str>) -> store::Event {
-        let value = json!({"metadata": {"name": name}, "lastTimestamp": seen});
+    fn event(name: &str, seen_at: Option<&str>) -> store::Event {
+        let value = json!({"metadata": {"name": name}, "lastTimestamp": seen_at});
         store::Event {
             revision: 1,
             key: format!("events/default/{name}").into(),
@@ -140,11 +143,11 @@ mod tests {
     #[test]
     fn event_held_by_a_finalizer_is_not_deleted_again() {
         let mut ttl = EventTtl::default();
-        let mut kept = event("kept", Some("2020-01-01T00:00:00Z"));
-        let value = json!({"metadata": {"name": "kept", "deletionTimestamp": LATER}});
-        let record = kept.current.as_mut().unwrap();
+        let mut held = event("held", Some("2020-01-01T00:00:00Z"));
+        let value = json!({"metadata": {"name": "held", "deletionTimestamp": LATER}});
+        let record = held.current.as_mut().unwrap();
         record.value = Bytes::from(value.to_string());
-        observe(&mut ttl, &[event("old", None), kept], LATER);
+        observe(&mut ttl, &[event("old", None), held], LATER);
         assert_eq!(swept_names(&ttl, LATER), ["old"]);
     }
 
@@ -166,23 +169,23 @@ mod tests {
         observe(&mut ttl, &[event("a", Some(a)), event("b", Some(b))], LATER);
         assert!(swept_names(&ttl, "2026-01-01T01:00:00Z").is_empty());
         assert_eq!(swept_names(&ttl, "2026-01-01T01:00:01Z"), ["a"]);
-        let again = event("a", Some("2026-01-01T01:00:00Z"));
-        observe(&mut ttl, &[again], LATER);
+        let repeated = event("a", Some("2026-01-01T01:00:00Z"));
+        observe(&mut ttl, &[repeated], LATER);
         assert!(swept_names(&ttl, "2026-01-01T01:00:01Z").is_empty());
-        let gone = store::Event {
+        let deletion = store::Event {
             current: None,
             ..event("b", None)
         };
-        observe(&mut ttl, &[gone], LATER);
+        observe(&mut ttl, &[deletion], LATER);
         assert!(swept_names(&ttl, "2026-01-01T01:59:00Z").is_empty());
     }
 
     #[test]
     fn excess_events_are_deleted_oldest_first_in_bounded_sweeps() {
         let mut ttl = EventTtl::default();
-        let seconds = |n: usize| format!("2026-01-01T00:{:02}:{:02}Z", n / 60 % 60, n % 60);
+        let time_at = |n: usize| format!("2026-01-01T00:{:02}:{:02}Z", n / 60 % 60, n % 60);
         for n in 0..EVENTS_MAX + 2 {
-            let event = event(&format!("e{n:05}"), Some(&seconds(n / 10)));
+            let event = event(&format!("e{n:05}"), Some(&time_at(n / 10)));
             observe(&mut ttl, &[event], LATER);
         }
         assert_eq!(

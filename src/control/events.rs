@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::resource::request::{names, time};
 use crate::resource::{Request, ResourceName, Writer};
 
-/// How serious an event is.
+/// How serious an Event is: the value of its field `type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// Normal operation.
@@ -31,11 +31,11 @@ pub struct EventSource<'a> {
     pub meta: &'a ObjectMeta,
 }
 
-/// Builds the request that creates an Event about `source.meta`.
+/// Builds the request that creates an Event about the object in `source`.
 ///
-/// An Event about a cluster-scoped object goes to the namespace `default`. The Event's name is the object's name, a
-/// dot, and the time in hexadecimal nanoseconds (client-go, `record.makeEvent`). The fraction of the second is random,
-/// because one reconciliation may write many Events with the same time, and their names must differ.
+/// An Event about a cluster-scoped object is created in the namespace `default`. The Event's name is the object's name,
+/// a dot, and the time in hexadecimal nanoseconds (client-go, `record.makeEvent`). The fraction of the second is
+/// random, because one reconciliation may write many Events with the same time, and their names must differ.
 pub fn event(
     source: EventSource<'_>,
     level: Level,
@@ -59,7 +59,7 @@ pub fn event(
         "apiVersion": "v1",
         "kind": "Event",
         "metadata": {
-            "name": names::extend(name, &format!(".{nanos:x}")),
+            "name": names::with_suffix(name, &format!(".{nanos:x}")),
             "namespace": namespace,
         },
         "involvedObject": {

@@ -11,8 +11,8 @@ use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, SERVICE_NAME};
-use crate::resource::discovery::extensions::{PORT, is_built_in};
+use crate::resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
+use crate::resource::discovery::extensions::{self, is_built_in};
 use crate::resource::request::time;
 use crate::resource::{Cache, ObjectKey, Writer};
 
@@ -71,11 +71,13 @@ impl Controller for Extensions {
         let existing = existing.and_then(|status| status.conditions.as_ref());
         let mut existing = existing.into_iter().flatten();
         let existing = existing.find(|condition| condition.type_ == "Available");
-        let same_status = existing.filter(|condition| condition.status == status);
-        if same_status.is_some_and(|condition| condition.message.as_ref() == Some(message)) {
+        let unchanged_condition = existing.filter(|condition| condition.status == status);
+        if unchanged_condition.is_some_and(|condition| condition.message.as_ref() == Some(message))
+        {
             return Ok(outcome);
         }
-        let since = same_status.and_then(|condition| condition.last_transition_time.as_ref());
+        let since =
+            unchanged_condition.and_then(|condition| condition.last_transition_time.as_ref());
         let since = since.map_or_else(|| json!(time::text(now)), |since| json!(since));
         let condition = json!({"type": "Available", "status": status, "reason": reason, "message": message,
             "lastTransitionTime": since});
@@ -91,7 +93,7 @@ fn service_reference(api: &APIService) -> Option<&ServiceReference> {
 /// The `reason` and `message` of the condition `Available`. The reasons are the same as in Kubernetes.
 type Explanation = (&'static str, String);
 
-/// Checks whether requests can reach the server: `Ok` if they can, `Err` if they cannot.
+/// Checks whether requests can reach the extension API server: `Ok` if they can, `Err` if they cannot.
 fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanation> {
     let group = api.spec.as_ref().and_then(|spec| spec.group.as_deref());
     let Some(server) = service_reference(api) else {
@@ -115,7 +117,7 @@ fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanat
         );
         return Ok(("Passed", message));
     }
-    let port = server.port.unwrap_or(PORT.into());
+    let port = server.port.unwrap_or(extensions::DEFAULT_PORT.into());
     let mut ports = spec
         .into_iter()
         .flat_map(|spec| spec.ports.iter().flatten());
@@ -124,15 +126,15 @@ fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanat
     }
     let has_ready_endpoint = |slice: &EndpointSlice| {
         let labels = slice.metadata.labels.as_ref();
-        let service_name = labels.and_then(|labels| labels.get(SERVICE_NAME));
-        let ready = |endpoint: &Endpoint| {
+        let service_name = labels.and_then(|labels| labels.get(SERVICE_NAME_LABEL));
+        let is_ready = |endpoint: &Endpoint| {
             let ready = endpoint
                 .conditions
                 .as_ref()
-                .and_then(|endpoint| endpoint.ready);
+                .and_then(|conditions| conditions.ready);
             ready != Some(false)
         };
-        service_name == Some(&key.name) && slice.endpoints.iter().any(ready)
+        service_name == Some(&key.name) && slice.endpoints.iter().any(is_ready)
     };
     let mut slices = cache.in_namespace::<EndpointSlice>(&key.namespace);
     if slices.any(|(_, slice)| has_ready_endpoint(slice)) {
@@ -164,29 +166,29 @@ mod tests {
         let mut world = World::new();
         let prefix = "apiservices.apiregistration.k8s.io";
         world.create(prefix, api_service("example.com", "v1"));
-        let state = |world: &mut World, key: &str| {
+        let settled_condition = |world: &mut World, key: &str| {
             world.settle(&[&Extensions]);
             let condition = &world.get(key).unwrap()["status"]["conditions"][0];
             let text = |field: &str| condition[field].as_str().unwrap().to_owned();
             (text("status"), text("reason"), text("lastTransitionTime"))
         };
-        let at = |time: &str| format!("2026-01-01T00:00:{time}Z");
+        let at = |second: &str| format!("2026-01-01T00:00:{second}Z");
         let expected =
-            |status: &str, reason: &str, time: &str| (status.into(), reason.into(), at(time));
+            |status: &str, reason: &str, second: &str| (status.into(), reason.into(), at(second));
         assert_eq!(
-            state(&mut world, EXAMPLE_API),
+            settled_condition(&mut world, EXAMPLE_API),
             expected("False", "ServiceNotFound", "00")
         );
-        world.pass(Duration::from_secs(1));
+        world.advance_clock(Duration::from_secs(1));
         let service = |port: u16| json!({"metadata": {"name": "frogs", "namespace": "default"}, "spec": {"ports": [{"port": port}]}});
         world.create("services", service(444));
         assert_eq!(
-            state(&mut world, EXAMPLE_API),
+            settled_condition(&mut world, EXAMPLE_API),
             expected("False", "ServicePortError", "00")
         );
         world.merge("services/default/frogs", service(443));
         assert_eq!(
-            state(&mut world, EXAMPLE_API),
+            settled_condition(&mut world, EXAMPLE_API),
             expected("False", "MissingEndpoints", "00")
         );
         let slice = json!({"metadata": {"name": "frogs-1", "namespace": "default",
@@ -194,12 +196,12 @@ mod tests {
             "endpoints": [{"addresses": ["10.0.0.1"]}], "ports": [{"port": 443}]});
         world.create("endpointslices.discovery.k8s.io", slice);
         assert_eq!(
-            state(&mut world, EXAMPLE_API),
+            settled_condition(&mut world, EXAMPLE_API),
             expected("True", "Passed", "01")
         );
         world.create(prefix, api_service("metrics.k8s.io", "v1beta1"));
         assert_eq!(
-            state(&mut world, METRICS_API),
+            settled_condition(&mut world, METRICS_API),
             expected("True", "Local", "01")
         );
     }

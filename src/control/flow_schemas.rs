@@ -1,5 +1,5 @@
-//! [`FlowSchemas`] reports in each FlowSchema's status whether the priority level that the schema names is missing.
-//! Nodes do not use this status; they read the FlowSchemas and priority levels directly.
+//! [`FlowSchemas`] reports in each FlowSchema's status whether the schema's priority level is missing (the condition
+//! `Dangling`). Nodes do not use this status; they read the FlowSchemas and priority levels directly.
 
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
@@ -29,7 +29,7 @@ impl Controller for FlowSchemas {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             FlowSchema::PREFIX => vec![change.key.clone()],
-            CustomObject::PREFIX if is_level(&change.key) => cache
+            CustomObject::PREFIX if is_priority_level(&change.key) => cache
                 .list::<FlowSchema>()
                 .map(|(key, _)| key.clone())
                 .collect(),
@@ -57,8 +57,8 @@ impl Controller for FlowSchemas {
         else {
             return Ok(outcome);
         };
-        let (dangling, reason, message) =
-            if has_level(cache, &spec.priority_level_configuration.name) {
+        let (dangling_status, reason, message) =
+            if priority_level_exists(cache, &spec.priority_level_configuration.name) {
                 ("False", "Found", "its priority level exists")
             } else {
                 (
@@ -72,9 +72,9 @@ impl Controller for FlowSchemas {
             .flat_map(|status| status.conditions.iter().flatten());
         if !conditions.any(|existing| {
             existing.type_.as_deref() == Some("Dangling")
-                && existing.status.as_deref() == Some(dangling)
+                && existing.status.as_deref() == Some(dangling_status)
         }) {
-            let condition = json!({"type": "Dangling", "status": dangling, "reason": reason, "message": message,
+            let condition = json!({"type": "Dangling", "status": dangling_status, "reason": reason, "message": message,
                 "lastTransitionTime": time::text(now)});
             outcome
                 .write(WRITER.merge_status::<FlowSchema>(key, json!({"conditions": [condition]})));
@@ -84,11 +84,11 @@ impl Controller for FlowSchemas {
 }
 
 /// Whether this [`CustomObject`] key belongs to a priority level.
-pub(super) fn is_level(key: &ObjectKey) -> bool {
+pub(super) fn is_priority_level(key: &ObjectKey) -> bool {
     key.name.starts_with(LEVEL_PREFIX)
 }
 
-pub(super) fn has_level(cache: &Cache, name: &str) -> bool {
+pub(super) fn priority_level_exists(cache: &Cache, name: &str) -> bool {
     let key = ObjectKey::new("", format!("{LEVEL_PREFIX}{name}"));
     cache.get::<CustomObject>(&key).is_some()
 }
@@ -102,14 +102,14 @@ mod tests {
     #[test]
     fn a_schema_reports_whether_its_level_is_missing() {
         let mut world = World::new();
-        let dangling = |world: &World| {
+        let dangling_status = |world: &World| {
             let schema = world.get(&format!("{}//global-default", FlowSchema::PREFIX));
             schema.unwrap()["status"]["conditions"][0]["status"].clone()
         };
         world.settle(&[&Bootstrap::default(), &FlowSchemas]);
-        assert_eq!(dangling(&world), "False");
+        assert_eq!(dangling_status(&world), "False");
         world.remove(&format!("{LEVEL_PREFIX}/global-default"));
         world.settle(&[&FlowSchemas]);
-        assert_eq!(dangling(&world), "True");
+        assert_eq!(dangling_status(&world), "True");
     }
 }

@@ -1,4 +1,4 @@
-//! [`History`]: the templates that a DaemonSet or StatefulSet has had, each as a ControllerRevision.
+//! [`History`] holds the past and current pod templates of a DaemonSet or StatefulSet, each as a ControllerRevision.
 //!
 //! `kubectl rollout history` lists the revisions, and `kubectl rollout undo` restores one. A revision's `data` is a
 //! strategic merge patch that restores the template in the DaemonSet or StatefulSet.
@@ -12,9 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::Outcome;
-use super::claim::{Claimed, ControllerRefManager};
+use super::claim::{ControllerRefManager, ManagedObjects};
 use super::deployment::template_hash;
-use super::patches::{at_this_version, controller_reference};
+use super::patches::{controller_reference, version_precondition};
 use super::pod_control::Workload;
 use crate::resource::cache::Cached;
 use crate::resource::request::names;
@@ -25,12 +25,12 @@ pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
 /// How many old revisions are kept by default, as in Kubernetes.
 const DEFAULT_HISTORY_LIMIT: i32 = 10;
 
-/// The revisions of one object.
+/// The revisions of one DaemonSet or StatefulSet.
 pub(crate) struct History<'a> {
     /// All revisions, sorted from the oldest to the latest.
     revisions: Vec<(&'a ObjectKey, &'a Arc<ControllerRevision>)>,
-    /// The revision of the present template.
-    current: &'a ControllerRevision,
+    /// The revision of the current template.
+    latest: &'a ControllerRevision,
 }
 
 /// Finds or creates the revision of the current template. If the owner has returned to an old template, that template's
@@ -46,25 +46,28 @@ pub(crate) fn sync<'a, T: Cached>(
     collisions: Option<i32>,
     outcome: &mut Outcome,
 ) -> Option<History<'a>> {
-    let mut revisions: Claimed<'a, ControllerRevision> = owner.claim(cache, |_| true, outcome);
+    let mut revisions: ManagedObjects<'a, ControllerRevision> =
+        owner.claim(cache, |_| true, outcome);
     if !outcome.writes.is_empty() {
         return None;
     }
     revisions.sort_by_key(|(key, revision)| (revision.revision, *key));
     let data = template_patch(template);
-    let has_data =
+    let has_current_template =
         |revision: &ControllerRevision| revision.data.as_ref().is_some_and(|found| found.0 == data);
-    let latest = revisions
+    let latest_number = revisions
         .last()
         .map_or(0, |(_, revision)| revision.revision);
-    let matching = revisions.iter().rfind(|(_, revision)| has_data(revision));
+    let matching = revisions
+        .iter()
+        .rfind(|(_, revision)| has_current_template(revision));
     if let Some((key, matching)) = matching.copied() {
-        if matching.revision == latest {
-            let current = matching;
-            return Some(History { revisions, current });
+        if matching.revision == latest_number {
+            let latest = matching;
+            return Some(History { revisions, latest });
         }
-        let metadata = at_this_version(&matching.metadata);
-        let patch = json!({"metadata": metadata, "revision": latest + 1});
+        let metadata = version_precondition(&matching.metadata);
+        let patch = json!({"metadata": metadata, "revision": latest_number + 1});
         outcome.write(workload.writer.patch::<ControllerRevision>(key, patch));
         return None;
     }
@@ -72,7 +75,7 @@ pub(crate) fn sync<'a, T: Cached>(
     let hash = template_hash(template, collisions);
     let meta = owner.meta();
     let owner_name = meta.name.as_deref().unwrap_or_default();
-    let name = names::extend(owner_name, &format!("-{hash}"));
+    let name = names::with_suffix(owner_name, &format!("-{hash}"));
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let revision_key = ObjectKey::new(namespace, &name);
     if cache.get::<ControllerRevision>(&revision_key).is_some() {
@@ -83,7 +86,7 @@ pub(crate) fn sync<'a, T: Cached>(
     }
     let mut revision = new_revision(workload, meta, template, &name, &hash);
     revision["data"] = data;
-    revision["revision"] = json!(latest + 1);
+    revision["revision"] = json!(latest_number + 1);
     let resource = ResourceName::of::<ControllerRevision>();
     outcome.write(workload.writer.create(resource, namespace, revision));
     None
@@ -109,7 +112,7 @@ fn new_revision(
         .and_then(|meta| meta.labels.as_ref());
     let mut labels = json!(labels.cloned().unwrap_or_default());
     labels[REVISION_LABEL] = json!(hash);
-    // The owner's annotations include the one that `kubectl rollout history` shows as the cause of a revision.
+    // Copy the owner's annotations, because `kubectl rollout history` shows one of them as the cause of a revision.
     let annotations = owner.annotations.clone().unwrap_or_default();
     let annotations = annotations.into_iter();
     let annotations: serde_json::Map<_, _> = annotations
@@ -129,17 +132,17 @@ fn new_revision(
     })
 }
 
-/// The value of [`REVISION_LABEL`].
-pub(crate) fn label(meta: &ObjectMeta) -> &str {
+/// The value of [`REVISION_LABEL`]; empty if the object lacks this label.
+pub(crate) fn revision_label(meta: &ObjectMeta) -> &str {
     let labels = meta.labels.as_ref();
     let label = labels.and_then(|labels| labels.get(REVISION_LABEL));
     label.map_or("", String::as_str)
 }
 
 impl<'a> History<'a> {
-    /// The revision of the present template.
-    pub(crate) fn current(&self) -> &'a ControllerRevision {
-        self.current
+    /// The revision of the current template.
+    pub(crate) fn latest(&self) -> &'a ControllerRevision {
+        self.latest
     }
 
     /// The revision with this name.
@@ -149,7 +152,7 @@ impl<'a> History<'a> {
         Some(found)
     }
 
-    /// Deletes the oldest revisions that exceed the limit. Never deletes the current revision, or a revision whose hash
+    /// Deletes the oldest revisions that exceed the limit. Never deletes the latest revision, or a revision whose hash
     /// or name is in `in_use`.
     pub(crate) fn clean_up(
         &self,
@@ -160,9 +163,9 @@ impl<'a> History<'a> {
     ) {
         let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or_default();
         let is_old = |(key, revision): &(&ObjectKey, &Arc<ControllerRevision>)| {
-            let is_used =
-                in_use.contains(key.name.as_str()) || in_use.contains(label(&revision.metadata));
-            !is_used && key.name != self.current.metadata.name.as_deref().unwrap_or_default()
+            let is_used = in_use.contains(key.name.as_str())
+                || in_use.contains(revision_label(&revision.metadata));
+            !is_used && key.name != self.latest.metadata.name.as_deref().unwrap_or_default()
         };
         let old: Vec<_> = self.revisions.iter().copied().filter(is_old).collect();
         let excess = old.len().saturating_sub(limit);

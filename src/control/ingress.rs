@@ -1,6 +1,6 @@
 //! Creates the IngressClass `kagero`. Writes the addresses of the nodes that serve Ingresses into each Ingress' status.
 //!
-//! The nodes themselves route requests to Services (`actors/ingress`).
+//! This controller routes no requests. Each node does that itself (`actors/ingress`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +12,9 @@ use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::ingresses::{CLASS, CONTROLLER, addresses, is_ours};
+use crate::resource::cache::ingresses::{
+    CLASS, CONTROLLER, is_served_by_kagero, serving_addresses,
+};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
@@ -20,10 +22,12 @@ const WRITER: Writer = Writer {
     user: "system:kagero:ingress-controller",
 };
 
-/// The maximum number of addresses in an Ingress' status. When one address changes, all Ingresses are written again.
+/// The maximum number of addresses in an Ingress' status. The list is kept short, because all Ingresses are written
+/// again when one address changes.
 const ADDRESSES_MAX: usize = 64;
 
-/// The controller of all Ingresses. It reconciles a single key, because all Ingresses have the same addresses.
+/// The controller of all Ingresses. It reconciles a single key, that of the IngressClass, because all Ingresses have
+/// the same addresses.
 #[derive(Debug, Default)]
 pub struct Ingresses;
 
@@ -70,7 +74,7 @@ impl Controller for Ingresses {
         }
         let nodes = cache.list::<Node>();
         let addresses: BTreeSet<&str> = nodes
-            .filter_map(|(_, node)| addresses(node))
+            .filter_map(|(_, node)| serving_addresses(node))
             .flatten()
             .filter(|text| text.parse::<IpAddr>().is_ok())
             .collect();
@@ -85,7 +89,7 @@ impl Controller for Ingresses {
             };
             let is_terminating = ingress.metadata.deletion_timestamp.is_some();
             if is_terminating
-                || !is_ours(ingress, find_class)
+                || !is_served_by_kagero(ingress, find_class)
                 || status_addresses(ingress).eq(addresses.iter().copied())
             {
                 continue;
@@ -124,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ingress_status_has_the_addresses_that_serve_it() {
+    fn an_ingress_status_has_the_addresses_of_the_nodes_that_serve_it() {
         let mut world = World::new();
         world.settle(&[&Ingresses]);
         let class = world.get("ingressclasses.networking.k8s.io//kagero");
@@ -136,8 +140,8 @@ mod tests {
         world.create(classes, foreign_class);
         for (name, class) in [
             ("plain", None),
-            ("absent", Some("nginx")),
-            ("other", Some("theirs")),
+            ("unknown-class", Some("nginx")),
+            ("foreign-class", Some("theirs")),
         ] {
             let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
             let spec = json!({"ingressClassName": class, "defaultBackend": backend});
@@ -162,8 +166,9 @@ mod tests {
                 "conditions": [{"type": "Ready", "status": "True"}],
                 "addresses": [{"type": "InternalIP", "address": ip}],
             });
-            let serves = if name == "n3" { "00" } else { incarnation };
-            let annotations = json!({INCARNATION: incarnation, SERVES_INGRESS: serves});
+            let serving_incarnation = if name == "n3" { "00" } else { incarnation };
+            let annotations =
+                json!({INCARNATION: incarnation, SERVES_INGRESS: serving_incarnation});
             let node = json!({"metadata": {"annotations": annotations}, "status": status});
             world.merge(&format!("nodes//{name}"), node);
         }
@@ -172,10 +177,10 @@ mod tests {
         assert_eq!(
             addresses(&world, "plain"),
             both,
-            "n3 should be left out, because an earlier process wrote its annotation"
+            "n3 should be left out, because its annotation names an earlier incarnation"
         );
-        assert_eq!(addresses(&world, "absent"), both);
-        assert_eq!(addresses(&world, "other"), Value::Null);
+        assert_eq!(addresses(&world, "unknown-class"), both);
+        assert_eq!(addresses(&world, "foreign-class"), Value::Null);
 
         let not_ready = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
         world.merge("nodes//n1", not_ready);
@@ -193,7 +198,7 @@ mod tests {
         for number in 0..=ADDRESSES_MAX {
             let name = format!("n{number}");
             world.create("nodes", json!({"metadata": {"name": name}}));
-            let listed = ["-".to_owned(), format!("10.0.0.{number}")];
+            let listed = ["invalid".to_owned(), format!("10.0.0.{number}")];
             let listed = listed.map(|ip| json!({"type": "InternalIP", "address": ip}));
             let ready = json!({"type": "Ready", "status": "True"});
             let status = json!({"conditions": [ready], "addresses": listed});

@@ -1,6 +1,6 @@
 //! Queries over all cached kinds, for garbage collection and namespace deletion.
 //!
-//! Objects of other kinds (Events, IPAddresses) are neither owners nor dependents.
+//! Objects of kinds that are not cached (Events, IPAddresses) are neither owners nor dependents.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 
 use crate::resource::cache::{self, Cached, CustomDefinition, CustomObject};
 use crate::resource::kinds::registry;
-use crate::resource::plan::{FOREGROUND, ORPHAN};
+use crate::resource::plan::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
 use crate::resource::{Cache, ObjectKey};
 
 /// Evaluates an expression once for each cached kind, with `T` as an alias of the kind's type: `each_kind!(T => …)`.
@@ -66,17 +66,17 @@ pub(crate) use each_kind;
 
 /// Whether a kind is cluster-scoped.
 pub(crate) fn is_cluster_scoped(kind: &str) -> bool {
-    let row = registry::kinds().iter().find(|row| row.kind == kind);
-    row.is_some_and(|row| !row.namespaced)
+    let entry = registry::kinds().iter().find(|entry| entry.kind == kind);
+    entry.is_some_and(|entry| !entry.namespaced)
 }
 
 /// The state of an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub enum OwnerState {
     /// The owner exists, or its kind is not cached.
     Present,
     /// The owner is being deleted in the foreground, and waits until its dependents are deleted.
-    Waiting,
+    DeletingDependents,
     /// The owner is being deleted with the policy `Orphan`, and waits until no dependent refers to it.
     Orphaning,
     /// The owner is gone, or another object has its name now.
@@ -84,13 +84,14 @@ pub enum Owner {
 }
 
 /// Looks up the state of the owner that `reference` points to. `namespace` is the dependent's namespace.
-pub fn owner(cache: &Cache, namespace: &str, reference: &OwnerReference) -> Owner {
+pub fn owner_state(cache: &Cache, namespace: &str, reference: &OwnerReference) -> OwnerState {
     let custom = cache.definition(&reference.api_version, &reference.kind);
     let namespace = if is_cluster_scoped_owner(custom, &reference.kind) {
         ""
     } else if namespace.is_empty() {
-        // A cluster-scoped object cannot have an owner in a namespace. As in Kubernetes, such a reference deletes nothing.
-        return Owner::Present;
+        // A cluster-scoped object cannot have an owner in a namespace. As in Kubernetes, such a reference never causes
+        // a deletion.
+        return OwnerState::Present;
     } else {
         namespace
     };
@@ -104,12 +105,13 @@ pub fn owner(cache: &Cache, namespace: &str, reference: &OwnerReference) -> Owne
             return state_of(cache.get::<T>(&key), &reference.uid);
         }
     });
-    let mut untyped_rows = cache::untyped_kinds(&reference.kind);
-    if let Some(row) = untyped_rows.find(|row| row.api_version() == reference.api_version) {
-        let key = CustomObject::key_of(row, namespace, &reference.name);
+    // Built-in kinds without their own table in the cache are stored as `CustomObject`s.
+    let mut untyped_kinds = cache::untyped_kinds(&reference.kind);
+    if let Some(kind) = untyped_kinds.find(|kind| kind.api_version() == reference.api_version) {
+        let key = CustomObject::key_for_built_in(kind, namespace, &reference.name);
         return state_of(cache.get::<CustomObject>(&key), &reference.uid);
     }
-    Owner::Present
+    OwnerState::Present
 }
 
 fn is_cluster_scoped_owner(custom: Option<&Arc<CustomDefinition>>, kind: &str) -> bool {
@@ -119,9 +121,9 @@ fn is_cluster_scoped_owner(custom: Option<&Arc<CustomDefinition>>, kind: &str) -
     )
 }
 
-/// The [`CustomObject`] keys that these owners may have. An owner's API group is not known here, so there is one key
-/// for each group that has a kind with the owner's kind name.
-pub(crate) fn custom_owners(
+/// The [`CustomObject`] keys that these owners may have. An owner's API group is not known here, so an owner gets one
+/// key for each group that has a kind of the same name.
+pub(crate) fn custom_owner_keys(
     cache: &Cache,
     namespace: &str,
     owners: &[cache::Owner],
@@ -129,27 +131,31 @@ pub(crate) fn custom_owners(
     let keys = owners.iter().flat_map(|owner| {
         let definitions = cache.definitions_of(&owner.kind);
         let custom = definitions.map(|definition| definition.key(namespace, &owner.name));
-        let untyped_rows = cache::untyped_kinds(&owner.kind);
-        custom.chain(untyped_rows.map(|row| CustomObject::key_of(row, namespace, &owner.name)))
+        let untyped_kinds = cache::untyped_kinds(&owner.kind);
+        custom.chain(
+            untyped_kinds.map(|kind| CustomObject::key_for_built_in(kind, namespace, &owner.name)),
+        )
     });
     keys.collect()
 }
 
-fn state_of<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> Owner {
+fn state_of<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> OwnerState {
     let meta = object.map(|object| object.meta());
     match meta.filter(|meta| meta.uid.as_deref() == Some(uid)) {
-        None => Owner::Gone,
-        Some(meta) if is_deleting_dependents(meta) => Owner::Waiting,
-        Some(meta) if meta.deletion_timestamp.is_some() && has_finalizer(meta, ORPHAN) => {
-            Owner::Orphaning
+        None => OwnerState::Gone,
+        Some(meta) if is_deleting_dependents(meta) => OwnerState::DeletingDependents,
+        Some(meta)
+            if meta.deletion_timestamp.is_some() && has_finalizer(meta, ORPHAN_FINALIZER) =>
+        {
+            OwnerState::Orphaning
         }
-        Some(_) => Owner::Present,
+        Some(_) => OwnerState::Present,
     }
 }
 
 /// Whether an object is being deleted in the foreground.
 pub(crate) fn is_deleting_dependents(meta: &ObjectMeta) -> bool {
-    meta.deletion_timestamp.is_some() && has_finalizer(meta, FOREGROUND)
+    meta.deletion_timestamp.is_some() && has_finalizer(meta, FOREGROUND_FINALIZER)
 }
 
 /// Whether an object has this finalizer.
@@ -160,8 +166,8 @@ pub(crate) fn has_finalizer(meta: &ObjectMeta, name: &str) -> bool {
 /// Whether any object of any kind has an owner reference to `uid` for which `predicate` is true.
 ///
 /// `predicate` is `dyn` and not generic, to keep the binary small. The garbage collector of each kind calls this
-/// function, and this function visits every kind. With a generic predicate, the compiler generated code for each pair
-/// of kinds, and that code was a seventh of the binary.
+/// function, and this function visits every kind. With a generic predicate, the compiler would generate code for each
+/// pair of kinds, which would make up a seventh of the binary.
 pub(crate) fn any_dependent(
     cache: &Cache,
     uid: &str,
@@ -183,7 +189,7 @@ fn is_dependent(
     uid: &str,
     predicate: &dyn Fn(&OwnerReference) -> bool,
 ) -> bool {
-    // A cluster-scoped object cannot depend on a namespaced object (see the function `owner`).
+    // A cluster-scoped object cannot depend on a namespaced object (see `owner_state`).
     let is_valid_scope = |r: &OwnerReference| {
         let custom = cache.definition(&r.api_version, &r.kind);
         !key.namespace.is_empty() || is_cluster_scoped_owner(custom, &r.kind)
@@ -192,7 +198,7 @@ fn is_dependent(
 }
 
 /// Whether any object that has this owner is itself being deleted in the foreground.
-pub(crate) fn any_waiting_dependent(cache: &Cache, uid: &str) -> bool {
+pub(crate) fn any_dependent_in_foreground_deletion(cache: &Cache, uid: &str) -> bool {
     each_kind!(T => {
         if cache.dependents_of::<T>(uid).any(|(_, object)| is_deleting_dependents(object.meta())) {
             return true;
@@ -201,7 +207,7 @@ pub(crate) fn any_waiting_dependent(cache: &Cache, uid: &str) -> bool {
     false
 }
 
-/// The reference to this owner.
+/// The object's reference to the owner with this UID.
 pub(crate) fn reference_to<'a>(meta: &'a ObjectMeta, uid: &str) -> Option<&'a OwnerReference> {
     meta.owner_references
         .iter()

@@ -21,7 +21,7 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:load-balancer-controller",
 };
-/// Label of nodes that get no traffic from outside; the same as in Kubernetes.
+/// As in Kubernetes, a node with this label gets no traffic from outside the cluster.
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// A Service with this label gets only the addresses of nodes that have the same label with the same value.
 const POOL_LABEL: &str = "kagero.dev/load-balancer-pool";
@@ -29,7 +29,7 @@ const POOL_LABEL: &str = "kagero.dev/load-balancer-pool";
 /// status is sent to every watcher of Services.
 const ADDRESSES_MAX: usize = 100;
 
-/// The controller that writes the status of LoadBalancer Services. It reconciles the keys of Services.
+/// The controller that writes the status of LoadBalancer Services. The keys that it reconciles are those of Services.
 #[derive(Debug, Default)]
 pub struct LoadBalancers;
 
@@ -73,7 +73,7 @@ impl Controller for LoadBalancers {
         let current_ips: Vec<_> = current_ips
             .map(|ingress| ingress.ip.clone().unwrap_or_default())
             .collect();
-        let desired_ips = addresses(cache, service);
+        let desired_ips = desired_addresses(cache, service);
         if current_ips != desired_ips {
             let ingress = desired_ips
                 .iter()
@@ -93,11 +93,12 @@ fn is_managed(service: &Service) -> bool {
     }) && service.metadata.deletion_timestamp.is_none()
 }
 
-fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
+/// The node addresses that the Service's status should list, in sorted order.
+fn desired_addresses(cache: &Cache, service: &Service) -> Vec<String> {
     let spec = service.spec.as_ref();
     let is_local = spec.and_then(|s| s.external_traffic_policy.as_deref()) == Some("Local");
     // With the policy `Local`, a node without an endpoint would drop the traffic.
-    let hosts = is_local.then(|| nodes_with_endpoints(cache, service));
+    let endpoint_nodes = is_local.then(|| nodes_with_ready_endpoints(cache, service));
     let pool = service
         .metadata
         .labels
@@ -116,7 +117,9 @@ fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
         let is_eligible = is_ready(node)
             && label(EXCLUDED_LABEL).is_none()
             && pool.is_none_or(|pool| label(POOL_LABEL) == Some(pool))
-            && hosts.as_ref().is_none_or(|hosts| hosts.contains(&key.name));
+            && endpoint_nodes
+                .as_ref()
+                .is_none_or(|endpoint_nodes| endpoint_nodes.contains(&key.name));
         if is_eligible {
             let addresses = outside_addresses(node).filter_map(|text| text.parse().ok());
             node_ips.extend(addresses.filter(has_family));
@@ -126,7 +129,7 @@ fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
     node_ips.map(|address| address.to_string()).collect()
 }
 
-fn nodes_with_endpoints(cache: &Cache, service: &Service) -> BTreeSet<String> {
+fn nodes_with_ready_endpoints(cache: &Cache, service: &Service) -> BTreeSet<String> {
     let uid = service.metadata.uid.as_deref().unwrap_or_default();
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
     let slices = cache.owned_by::<EndpointSlice>(namespace, uid);
@@ -146,14 +149,14 @@ mod tests {
     use crate::control::endpoints::EndpointSlices;
     use crate::control::world::World;
 
-    fn node(world: &mut World, name: &str, addresses: Value, labels: Value) {
+    fn create_node(world: &mut World, name: &str, addresses: Value, labels: Value) {
         let ready = json!({"type": "Ready", "status": "True"});
         let status = json!({"conditions": [ready], "addresses": addresses});
         let meta = json!({"name": name, "labels": labels});
         world.create("nodes", json!({"metadata": meta, "status": status}));
     }
 
-    fn service(world: &mut World, name: &str, spec: Value, labels: Value) {
+    fn create_service(world: &mut World, name: &str, spec: Value, labels: Value) {
         let mut merged_spec =
             json!({"type": "LoadBalancer", "selector": {"app": name}, "ports": [{"port": 80}]});
         json_patch::merge(&mut merged_spec, &spec);
@@ -175,33 +178,33 @@ mod tests {
         let mut world = World::new();
         let internal_ip = |address: &str| json!({"type": "InternalIP", "address": address});
         let external_ip = json!({"type": "ExternalIP", "address": "192.0.2.1"});
-        node(
+        create_node(
             &mut world,
             "n1",
             json!([internal_ip("10.0.0.1"), external_ip]),
             json!({}),
         );
-        node(
+        create_node(
             &mut world,
             "n2",
             json!([internal_ip("10.0.0.2")]),
             json!({POOL_LABEL: "edge"}),
         );
-        node(
+        create_node(
             &mut world,
             "n3",
             json!([internal_ip("10.0.0.3")]),
             json!({EXCLUDED_LABEL: ""}),
         );
-        service(&mut world, "all", json!({}), json!({}));
-        service(&mut world, "edge", json!({}), json!({POOL_LABEL: "edge"}));
-        service(
+        create_service(&mut world, "all", json!({}), json!({}));
+        create_service(&mut world, "edge", json!({}), json!({POOL_LABEL: "edge"}));
+        create_service(
             &mut world,
             "other",
             json!({"loadBalancerClass": "example.com/cloud"}),
             json!({}),
         );
-        service(
+        create_service(
             &mut world,
             "local",
             json!({"externalTrafficPolicy": "Local"}),

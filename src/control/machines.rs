@@ -19,16 +19,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rand::{Rng, RngCore};
 use serde_json::json;
 
-use super::node_lifecycle::CORDONED;
+use super::node_lifecycle::CORDONED_FOR_NOTICE;
 use super::{EventSource, Level, event};
 use crate::resource::cache::controller_of;
 use crate::resource::cache::nodes::{
-    EVICTION, INCARNATION, TerminationNotice, condition, eviction, is_ready,
+    EVICTION, INCARNATION, TerminationNotice, condition, is_ready, termination_notice_of,
 };
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
-pub use ledger::{Ledger, MonthLine, NAME, NAMESPACE};
+pub use ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, MonthLine};
 use pending::PendingRequests;
 pub use pending::waits_for_capacity;
 
@@ -38,10 +38,10 @@ const WRITER: Writer = Writer {
 };
 /// The first back-off after a machine could not be started. It doubles with each failure, up to [`BACKOFF_MAX`]. A
 /// cloud that is out of capacity usually needs some minutes to recover.
-const BACKOFF_MIN: Duration = Duration::from_secs(60);
-/// The first back-off after a timeout or an error of the cloud. Most such errors pass quickly.
-const ERROR_BACKOFF_MIN: Duration = Duration::from_secs(10);
-/// The longest back-off. It is short, because a retry is free, and a three-node cluster meanwhile has no spare voter.
+const BACKOFF_INITIAL: Duration = Duration::from_secs(60);
+/// The first back-off after a timeout or an error of the cloud. Most such errors are brief.
+const ERROR_BACKOFF_INITIAL: Duration = Duration::from_secs(10);
+/// The longest back-off. It is short, because retries are free, and a cluster may lack a voter while it waits.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The back-off after the cloud has answered that it starts the machine by itself.
 const AUTO_START_BACKOFF: Duration = Duration::from_secs(3_600);
@@ -82,7 +82,7 @@ pub struct Machine {
     pub size: String,
     /// Whether it runs.
     pub power: Power,
-    /// The cloud's name of the scale set that creates and deletes it.
+    /// The name of the scale set (a group of equal machines in the cloud) that creates and deletes it, if any.
     pub set: Option<String>,
 }
 
@@ -100,9 +100,9 @@ impl Machine {
     }
 }
 
-/// The result of an order to start a machine.
+/// The cloud's answer to an order to start a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Started {
+pub enum StartAnswer {
     /// The cloud is starting the machine.
     Yes,
     /// The cloud has no capacity for the machine now. Holds the cloud's message.
@@ -116,9 +116,9 @@ pub enum Started {
 /// How many machines of a pool shall run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolSize {
-    /// The number that always runs.
+    /// The number of machines that always run.
     pub min: usize,
-    /// The maximum while pods wait for capacity.
+    /// The number up to which the pool grows while pods wait for capacity.
     pub max: usize,
 }
 
@@ -131,8 +131,8 @@ pub struct MachineOptions {
     pub prices: BTreeMap<String, f64>,
     /// The monthly budget. Once it is spent, no machine is started until the next month.
     pub budget: Option<f64>,
-    /// How long a machine that is not needed may be idle.
-    pub idle: Duration,
+    /// How long a machine that is not needed may be idle before it is stopped.
+    pub idle_timeout: Duration,
 }
 
 impl MachineOptions {
@@ -174,8 +174,8 @@ impl<'a> FleetSnapshot<'a> {
     }
 }
 
-/// Picks a machine's Node from the Nodes that claim to run on the machine. A worker may report a false machine id to get
-/// another machine stopped. So if two ready Nodes claim the same machine, this returns `None`.
+/// Picks a machine's Node from the Nodes that claim to run on the machine. A worker could report a false machine id to
+/// get another machine stopped. So if two ready Nodes claim the same machine, this returns `None`.
 fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<NodeRef<'a>>>) -> Option<NodeRef<'a>> {
     let claimants = nodes.get(machine.id.as_str())?;
     let mut ready = claimants.iter().filter(|(_, node)| is_ready(node));
@@ -187,7 +187,7 @@ fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<NodeRef<'a>>>) -> O
 }
 
 /// A machine of a pool, and its Node if it has ever joined.
-type Member<'a> = (&'a Machine, Option<NodeRef<'a>>);
+type PoolMachine<'a> = (&'a Machine, Option<NodeRef<'a>>);
 
 /// An order for the cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -224,12 +224,12 @@ struct Attempts {
 pub struct Fleet {
     /// The start attempts of each machine, until its node is ready.
     attempts: BTreeMap<String, Attempts>,
-    /// Since when each running machine of a scale set has been unready. Its id is new, so `attempts` has no entry.
+    /// Since when each running machine of a scale set is unready. Such a machine has a new id, not in `attempts`.
     unready_since: BTreeMap<String, Timestamp>,
     /// Since when a machine has had nothing to do.
     idle_since: BTreeMap<String, Timestamp>,
-    /// The last message reported for each pool, so that it is not repeated.
-    last_message: BTreeMap<String, String>,
+    /// The last reported reason why each pool cannot grow. It is kept so that the Event is not repeated.
+    last_shortage: BTreeMap<String, String>,
 }
 
 impl Fleet {
@@ -249,7 +249,7 @@ impl Fleet {
         self.unready_since.retain(|id, _| exists(id));
         let mut pending = PendingRequests::of(snapshot.cache, snapshot.pending);
         let nodes = snapshot.nodes();
-        let spent_budget = options.budget.filter(|budget| spent >= *budget);
+        let exhausted_budget = options.budget.filter(|budget| spent >= *budget);
         for (name, size) in &options.pools {
             let machines = snapshot.machines.iter();
             let machines = machines.filter(|machine| machine.pool == *name);
@@ -267,21 +267,21 @@ impl Fleet {
                 }
             }
             let needed = pending.machines_needed(&pool, size.max.saturating_sub(running));
-            let has_work = needed > 0;
+            let has_waiting_pods = needed > 0;
             let needed = needed.saturating_sub(self.count_joining(&pool, now));
             let desired = size.min.max(running + needed).min(size.max);
             if desired > running {
-                let why = self.start(&pool, desired - running, spent_budget, now, &mut orders);
-                self.report_pool(name, why, now, entropy, &mut orders);
+                let why = self.start(&pool, desired - running, exhausted_budget, now, &mut orders);
+                self.report_shortage(name, why, now, entropy, &mut orders);
             } else {
-                self.last_message.remove(name);
+                self.last_shortage.remove(name);
             }
-            // Do not retry for a machine that is no longer needed, because it would cost money.
-            if spent_budget.is_none() && (has_work || running < size.min) {
+            // Do not repeat the order for a machine that is no longer needed, because the machine would cost money.
+            if exhausted_budget.is_none() && (has_waiting_pods || running < size.min) {
                 self.retry_awaited(&pool, now, &mut orders);
             }
-            // A machine with a termination notice stops even if there is work again: its node takes no pods.
-            let idle_timeout = (needed == 0).then_some(options.idle);
+            // A machine with a termination notice stops even if pods wait again, because its node accepts no pods.
+            let idle_timeout = (needed == 0).then_some(options.idle_timeout);
             let spare = running.saturating_sub(size.min);
             self.stop_idle(idle_timeout, &pool, spare, snapshot, &mut orders);
         }
@@ -308,7 +308,7 @@ impl Fleet {
     }
 
     /// How many machines of a pool were started and will soon join.
-    fn count_joining(&self, pool: &[Member<'_>], now: Timestamp) -> usize {
+    fn count_joining(&self, pool: &[PoolMachine<'_>], now: Timestamp) -> usize {
         let is_recent = |machine: &Machine| {
             let attempts = self.attempts.get(&machine.id);
             let since = attempts.map(|attempts| attempts.last);
@@ -325,13 +325,13 @@ impl Fleet {
     /// Orders up to `count` machines. If too few can be ordered, returns the reason that should be reported.
     fn start(
         &mut self,
-        pool: &[Member<'_>],
+        pool: &[PoolMachine<'_>],
         count: usize,
-        spent_budget: Option<f64>,
+        exhausted_budget: Option<f64>,
         now: Timestamp,
         orders: &mut Orders,
     ) -> Option<String> {
-        if let Some(budget) = spent_budget {
+        if let Some(budget) = exhausted_budget {
             return Some(format!(
                 "the month's budget of {budget} is used up; no machine is started before the next month"
             ));
@@ -355,7 +355,7 @@ impl Fleet {
             let failures = self.attempts.get(&machine.id).map_or(0, |a| a.failures);
             let attempts = Attempts {
                 last: now,
-                next: now + BACKOFF_MIN,
+                next: now + BACKOFF_INITIAL,
                 failures,
                 may_succeed: true,
                 no_capacity: false,
@@ -363,10 +363,9 @@ impl Fleet {
             self.attempts.insert(machine.id.clone(), attempts);
             orders.machines.push(Order::Start((*machine).clone()));
         }
-        // Machines in back-off already have an Event with the reason, and stopping machines can soon be started.
-        let will_be_available =
-            |machine: &Machine| matches!(machine.power, Power::Stopping | Power::Awaited);
-        let will_be_available = pool.iter().any(|(machine, _)| will_be_available(machine));
+        // Report nothing if machines are in back-off (they already have an Event) or will be available later.
+        let is_changing = |power: Power| matches!(power, Power::Stopping | Power::Awaited);
+        let will_be_available = pool.iter().any(|(machine, _)| is_changing(machine.power));
         if due.len() >= count || !backing_off.is_empty() || will_be_available {
             return None;
         }
@@ -377,7 +376,7 @@ impl Fleet {
     }
 
     /// Writes an Event that says why a pool cannot grow, unless the pool's last Event gave the same reason.
-    fn report_pool(
+    fn report_shortage(
         &mut self,
         pool: &str,
         why: Option<String>,
@@ -386,16 +385,16 @@ impl Fleet {
         orders: &mut Orders,
     ) {
         let Some(why) = why else {
-            self.last_message.remove(pool);
+            self.last_shortage.remove(pool);
             return;
         };
-        if self.last_message.get(pool) == Some(&why) {
+        if self.last_shortage.get(pool) == Some(&why) {
             return;
         }
         let message = format!("Pool {pool} should have more machines, but {why}");
         let event = machine_event(None, Level::Warning, "PoolWaits", &message, now, entropy);
         orders.writes.push(event);
-        self.last_message.insert(pool.to_owned(), why);
+        self.last_shortage.insert(pool.to_owned(), why);
     }
 
     /// Stops at most `spare` machines that have been idle for `idle_timeout`. Each machine first gets a termination
@@ -403,13 +402,13 @@ impl Fleet {
     fn stop_idle(
         &mut self,
         idle_timeout: Option<Duration>,
-        pool: &[Member<'_>],
+        pool: &[PoolMachine<'_>],
         spare: usize,
         snapshot: FleetSnapshot<'_>,
         orders: &mut Orders,
     ) {
         let now = snapshot.now;
-        let mut stopping = 0;
+        let mut stop_count = 0;
         for (machine, node) in pool {
             let ready_node = node.filter(|(_, node)| machine.power == Power::On && is_ready(node));
             let Some((key, node)) = ready_node.filter(|(key, _)| is_idle(snapshot.cache, key))
@@ -418,31 +417,31 @@ impl Fleet {
                 continue;
             };
             let since = *self.idle_since.entry(machine.id.clone()).or_insert(now);
-            if stopping == spare {
+            if stop_count == spare {
                 continue;
             }
-            match eviction(node) {
+            match termination_notice_of(node) {
                 Some(notice) if notice.deadline <= now && !snapshot.voters.contains(&key.name) => {
                     orders.machines.push(Order::Stop((*machine).clone()));
-                    stopping += 1;
+                    stop_count += 1;
                 }
-                Some(_) => stopping += 1,
+                Some(_) => stop_count += 1,
                 None if idle_timeout
                     .is_some_and(|idle| now.duration_since(since).unsigned_abs() >= idle) =>
                 {
-                    orders.writes.extend(termination_notice(key, node, now));
-                    stopping += 1;
+                    orders.writes.extend(idle_notice_patch(key, node, now));
+                    stop_count += 1;
                 }
                 None => {}
             }
         }
     }
 
-    /// Records the result of an order to start a machine. Returns an Event about it, if there is anything new.
-    pub fn on_started(
+    /// Records the cloud's answer to a start order. Returns an Event, unless the machine is just still awaited.
+    pub fn on_start_answer(
         &mut self,
         machine: &Machine,
-        started: &Started,
+        answer: &StartAnswer,
         snapshot: FleetSnapshot<'_>,
         entropy: &mut dyn RngCore,
     ) -> Option<Request> {
@@ -454,13 +453,14 @@ impl Fleet {
             may_succeed: true,
             no_capacity: false,
         });
-        attempts.may_succeed = *started == Started::Yes;
-        attempts.no_capacity = matches!(started, Started::NoCapacity(_));
-        let factor = 2_u32.pow(attempts.failures.min(9));
-        let backoff = match started {
-            Started::ByCloud(_) => AUTO_START_BACKOFF,
-            Started::Failed(_) => (ERROR_BACKOFF_MIN * factor).min(BACKOFF_MAX),
-            Started::Yes | Started::NoCapacity(_) => (BACKOFF_MIN * factor).min(BACKOFF_MAX),
+        attempts.may_succeed = *answer == StartAnswer::Yes;
+        attempts.no_capacity = matches!(answer, StartAnswer::NoCapacity(_));
+        let factor = 2_u32.pow(attempts.failures.min(9)); // The limit prevents an overflow.
+        let increased = |initial: Duration| (initial * factor).min(BACKOFF_MAX);
+        let backoff = match answer {
+            StartAnswer::ByCloud(_) => AUTO_START_BACKOFF,
+            StartAnswer::Failed(_) => increased(ERROR_BACKOFF_INITIAL),
+            StartAnswer::Yes | StartAnswer::NoCapacity(_) => increased(BACKOFF_INITIAL),
         };
         // Add jitter, so that machines that were evicted together do not all restart at the same moment.
         let backoff = backoff.mul_f64(entropy.random_range(0.75..1.25));
@@ -471,24 +471,24 @@ impl Fleet {
         };
         attempts.failures += 1;
         let name = &machine.name;
-        let (level, reason, message) = match started {
-            Started::Yes if machine.power == Power::Awaited => return None,
-            Started::Yes => (
+        let (level, reason, message) = match answer {
+            StartAnswer::Yes if machine.power == Power::Awaited => return None,
+            StartAnswer::Yes => (
                 Level::Normal,
                 "MachineStarting",
                 format!("Started machine {name}"),
             ),
-            Started::NoCapacity(why) => (
+            StartAnswer::NoCapacity(why) => (
                 Level::Warning,
                 "NoCapacity",
                 format!("The cloud has no room for machine {name}, {retry_text}: {why}"),
             ),
-            Started::ByCloud(why) => (
+            StartAnswer::ByCloud(why) => (
                 Level::Normal,
                 "CloudStartsMachine",
                 format!("The cloud starts machine {name} itself when it has room: {why}"),
             ),
-            Started::Failed(why) => (
+            StartAnswer::Failed(why) => (
                 Level::Warning,
                 "MachineNotStarted",
                 format!("Cannot start machine {name}, {retry_text}: {why}"),
@@ -547,10 +547,10 @@ pub fn delete_node(
     vec![WRITER.delete::<Node>(key, &node.metadata), deleted_event]
 }
 
-/// Whether an operator cordoned the node: then its machine stays off.
+/// Whether an operator cordoned the node. The machine of such a node is not started.
 fn is_cordoned_by_hand(node: &Node) -> bool {
     let annotations = node.metadata.annotations.as_ref();
-    let cordon_annotation = annotations.and_then(|all| all.get(CORDONED));
+    let cordon_annotation = annotations.and_then(|all| all.get(CORDONED_FOR_NOTICE));
     let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     is_cordoned && cordon_annotation.map(String::as_str) != Some("true")
 }
@@ -564,8 +564,8 @@ fn is_idle(cache: &Cache, node: &ObjectKey) -> bool {
     })
 }
 
-/// Announces to an idle node that its machine will be stopped.
-fn termination_notice(key: &ObjectKey, node: &Node, now: Timestamp) -> Option<Request> {
+/// Builds the patch that announces to an idle node that its machine will be stopped.
+fn idle_notice_patch(key: &ObjectKey, node: &Node, now: Timestamp) -> Option<Request> {
     let incarnation = node.metadata.annotations.as_ref()?.get(INCARNATION)?;
     let notice = TerminationNotice {
         incarnation: incarnation.clone(),
@@ -586,8 +586,8 @@ fn machine_event(
     entropy: &mut dyn RngCore,
 ) -> Request {
     let ledger_meta = ObjectMeta {
-        name: Some(NAME.to_owned()),
-        namespace: Some(NAMESPACE.to_owned()),
+        name: Some(LEDGER_NAME.to_owned()),
+        namespace: Some(LEDGER_NAMESPACE.to_owned()),
         ..ObjectMeta::default()
     };
     let source = EventSource {

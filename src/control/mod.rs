@@ -1,4 +1,4 @@
-//! Controllers: pure reconcilers `(cache, key, now) → writes`, and the work queue that feeds them.
+//! Controllers, which are pure functions `(cache, key, now) → writes` ("reconcilers"), and their work queue.
 //!
 //! A reconciler is not told what has changed. It reads the cache and returns the writes to make. It is called again
 //! until it returns no writes. `actors/leader/controllers.rs` runs the controllers, and owns the clock and the timers
@@ -42,7 +42,7 @@ mod roles;
 mod root_ca;
 mod stateful_set;
 pub mod volumes;
-#[doc(hidden)] // a cluster for tests, also those of other crates
+#[doc(hidden)] // an in-memory cluster for tests; public because other crates' tests use it
 pub mod world;
 
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub use flow_schemas::FlowSchemas;
 pub use garbage::GarbageCollector;
 pub use ingress::Ingresses;
 pub use job::Jobs;
-pub use kinds::{Owner, owner};
+pub use kinds::{OwnerState, owner_state};
 pub use load_balancer::LoadBalancers;
 pub use namespace::NamespaceDeletion;
 pub use node_lifecycle::NodeLifecycle;
@@ -128,12 +128,12 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
 pub trait Controller: Send + Sync {
     /// Its name in logs and metrics, e.g. `replicaset-controller`.
     fn name(&self) -> &'static str;
-    /// The keys to reconcile after a change. Extra keys are harmless, but no affected key may be missing, unless
+    /// The keys to reconcile after a change. Extra keys are harmless. Every affected key must be included, unless
     /// [`adopters`](Self::adopters) or [`dependents`](Self::dependents) finds that key.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey>;
     /// If a change may affect very many dependent objects, returns an id of their owner, such as its UID. The caller
     /// passes this id to [`dependents`](Self::dependents) to get the objects in batches.
-    fn owner(&self, _change: &Change, _cache: &Cache) -> Option<String> {
+    fn changed_owner_id(&self, _change: &Change, _cache: &Cache) -> Option<String> {
         None
     }
     /// The next batch of an owner's dependents, after the key `last`. Only the final batch has fewer than
@@ -146,11 +146,12 @@ pub trait Controller: Send + Sync {
     ) -> Vec<ObjectKey> {
         Vec::new()
     }
-    /// Whether the changed object has no controller, and objects of this controller may want to adopt it.
+    /// Whether the changed object is an orphan (it has no controlling owner) that this controller's objects may adopt.
     fn may_adopt(&self, _change: &Change, _cache: &Cache) -> bool {
         false
     }
-    /// Searches the next batch of this controller's objects, after the key `last`, for adopters of the given object.
+    /// Searches the next batch of this controller's objects, after the key `last`, for those that want to adopt the
+    /// given orphan.
     fn adopters(&self, _object: &ObjectKey, _cache: &Cache, _last: Option<&ObjectKey>) -> Adopters {
         Adopters::default()
     }
@@ -160,8 +161,8 @@ pub trait Controller: Send + Sync {
     fn initial_keys(&self) -> Vec<ObjectKey> {
         Vec::new()
     }
-    /// Returns what to write now so that the object comes closer to its spec. Idempotent: once the cache shows the
-    /// writes, it does not return them again. A key whose object is gone is not an error.
+    /// Returns what to write now so that the object comes closer to its spec. Once the cache shows these writes,
+    /// another call does not return them again. A key whose object is gone is not an error.
     fn reconcile(
         &self,
         cache: &Cache,
@@ -176,7 +177,7 @@ pub trait Controller: Send + Sync {
 pub const DEPENDENTS_MAX: usize = 500;
 
 /// The keys of the first [`DEPENDENTS_MAX`] objects.
-fn next_keys<'a>(keys: impl Iterator<Item = &'a ObjectKey>) -> Vec<ObjectKey> {
+fn first_batch<'a>(keys: impl Iterator<Item = &'a ObjectKey>) -> Vec<ObjectKey> {
     keys.take(DEPENDENTS_MAX).cloned().collect()
 }
 
@@ -198,7 +199,7 @@ pub struct Outcome {
     pub requeue_after: Option<Duration>,
 }
 
-/// The maximum number of writes in one outcome. The leader accepts no more requests in one batch.
+/// The maximum number of writes in one outcome. This is the most that the leader accepts in one batch.
 pub const OUTCOME_WRITES_MAX: usize = 1_024;
 
 impl Outcome {
@@ -208,7 +209,7 @@ impl Outcome {
         self.writes.len() >= OUTCOME_WRITES_MAX
     }
 
-    /// Adds a write without an event.
+    /// Adds a write without an Event.
     fn write(&mut self, request: Request) {
         self.writes.push(Write {
             request,
@@ -216,7 +217,7 @@ impl Outcome {
         });
     }
 
-    /// Adds a write, with an event that is created once the write has succeeded.
+    /// Adds a write, with an Event that is created once the write has succeeded.
     fn write_with_event(&mut self, request: Request, event: Request) {
         self.writes.push(Write {
             request,
@@ -231,12 +232,12 @@ impl Outcome {
     }
 }
 
-/// One write, and the event about it.
+/// One write, and the Event about it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Write {
     /// The write.
     pub request: Request,
-    /// Creates a v1 Event; sent only after `request` has succeeded, and never retried.
+    /// The request that creates a v1 Event. It is sent only after `request` has succeeded, and never retried.
     pub event: Option<Request>,
 }
 
@@ -253,7 +254,7 @@ pub enum ReconcileError {
         /// What is wrong.
         reason: SelectorError,
     },
-    /// A selector that no ReplicaSet of the Deployment can match. Validation refuses it.
+    /// A Deployment's selector that none of its ReplicaSets can match. Validation should have refused the selector.
     #[error(
         "Deployment {0} selects by the label {HASH_LABEL}, whose value differs for each ReplicaSet; create the Deployment again without this label"
     )]

@@ -2,7 +2,7 @@
 //! finalizer.
 //!
 //! Pods are deleted first, so that no pod keeps running without the ConfigMaps, Services or policies that it needs.
-//! The API refuses new objects in a namespace that is being deleted, so the number of objects can only fall.
+//! The API refuses new objects in a namespace that is being deleted, so the number of objects can only decrease.
 //! Objects that stay too long are reported in the namespace's conditions, with the finalizers that hold them.
 
 use std::collections::BTreeMap;
@@ -26,11 +26,11 @@ const WRITER: Writer = Writer {
 /// The maximum number of deletions in one reconciliation, so that they fit into one batch of writes. The next
 /// reconciliation deletes more objects.
 const DELETES_MAX: usize = 1_000;
-/// How long after its `deletionTimestamp` an object is reported as stuck. A normal deletion has finished by then, and
-/// so causes no write of the namespace's status.
+/// How long after its `deletionTimestamp` an object is reported as stuck. A normal deletion has finished by then, so it
+/// is never reported in the namespace's status.
 const STUCK_REPORT_DELAY: SignedDuration = SignedDuration::from_secs(2);
-/// The maximum number of finalizers named in a condition. Every object could have a different finalizer.
-const FINALIZERS_NAMED_MAX: usize = 20;
+/// The maximum number of finalizers listed in a condition. Every object could have a different finalizer.
+const FINALIZERS_LISTED_MAX: usize = 20;
 
 /// The controller of namespaces that are being deleted.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Controller for NamespaceDeletion {
         let Some(namespace) = namespace.filter(|namespace| is_terminating(namespace)) else {
             return Ok(outcome);
         };
-        let mut remaining = Remaining::default();
+        let mut remaining = RemainingContent::default();
         delete_all::<Pod>(cache, &key.name, now, &mut remaining, &mut outcome);
         if remaining.objects == 0 {
             each_kind!(T => delete_all::<T>(cache, &key.name, now, &mut remaining, &mut outcome));
@@ -93,23 +93,24 @@ const FINALIZERS_COUNTED_MAX: usize = 100;
 
 /// What a namespace that is being deleted still contains.
 #[derive(Debug, Default)]
-struct Remaining {
+struct RemainingContent {
     /// The number of all objects.
     objects: usize,
-    /// Objects that should be gone, counted by resource.
+    /// For each resource, the number of stuck objects: objects that still exist after [`STUCK_REPORT_DELAY`].
     stuck: BTreeMap<String, usize>,
     /// The finalizers of the stuck objects, each with the number of objects that have it.
     finalizers: BTreeMap<String, usize>,
 }
 
-impl Remaining {
+impl RemainingContent {
     fn count_stuck<T: Cached>(&mut self, key: &ObjectKey, meta: &ObjectMeta) {
         let prefix = if T::PREFIX == CustomObject::PREFIX {
-            CustomObject::names(key).0
+            let (definition_name, _) = CustomObject::split_key(key);
+            definition_name
         } else {
             T::PREFIX
         };
-        // As Kubernetes writes it: `configmaps.`, `deployments.apps`.
+        // Kubernetes writes `<plural>.<group>` even if the group is empty: `configmaps.`, `deployments.apps`.
         let (plural, group) = prefix.split_once('.').unwrap_or((prefix, ""));
         *self.stuck.entry(format!("{plural}.{group}")).or_default() += 1;
         for finalizer in meta.finalizers.iter().flatten() {
@@ -122,12 +123,13 @@ impl Remaining {
     }
 }
 
-/// Deletes objects that are not being deleted yet, and counts all that are left.
+/// Deletes the namespace's objects of kind `T` that are not being deleted yet. Counts all objects of this kind in
+/// `remaining`.
 fn delete_all<T: Cached>(
     cache: &Cache,
     namespace: &str,
     now: Timestamp,
-    remaining: &mut Remaining,
+    remaining: &mut RemainingContent,
     outcome: &mut Outcome,
 ) {
     for (key, object) in cache.in_namespace::<T>(namespace) {
@@ -154,7 +156,7 @@ fn delete_all<T: Cached>(
 fn report_remaining(
     key: &ObjectKey,
     namespace: &Namespace,
-    remaining: &Remaining,
+    remaining: &RemainingContent,
     now: Timestamp,
     outcome: &mut Outcome,
 ) {
@@ -167,14 +169,14 @@ fn report_remaining(
     }
     let resources = remaining.stuck.iter();
     let resources = resources.map(|(name, count)| format!("{name} has {count} resource instances"));
-    let unnamed_count = remaining
+    let unlisted_count = remaining
         .finalizers
         .len()
-        .saturating_sub(FINALIZERS_NAMED_MAX);
-    let finalizers = remaining.finalizers.iter().take(FINALIZERS_NAMED_MAX);
+        .saturating_sub(FINALIZERS_LISTED_MAX);
+    let finalizers = remaining.finalizers.iter().take(FINALIZERS_LISTED_MAX);
     let finalizers = finalizers
         .map(|(name, count)| format!("{name} in {count} resource instances"))
-        .chain((unnamed_count > 0).then(|| format!("{unnamed_count} more")));
+        .chain((unlisted_count > 0).then(|| format!("{unlisted_count} more")));
     let conditions = [
         (
             "NamespaceContentRemaining",

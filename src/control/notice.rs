@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 
 use crate::resource::cache::controller_of;
-use crate::resource::cache::nodes::{TerminationNotice, eviction};
+use crate::resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use crate::resource::cache::pods::node_name;
 use crate::resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
 use crate::resource::{Cache, ObjectKey};
@@ -16,19 +16,19 @@ use crate::resource::{Cache, ObjectKey};
 /// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
 /// cloud's clock may differ from the leader's clock.
 const DEADLINE_MARGIN: SignedDuration = SignedDuration::from_secs(2);
-/// Shortest grace period: with 0 a pod would be removed without asking its node.
+/// The shortest grace period. With 0, a pod would be removed without waiting for its node to stop the pod.
 const GRACE_SECONDS_MIN: i64 = 1;
-/// Kubernetes' default, which every stored pod contains.
+/// Kubernetes' default for `terminationGracePeriodSeconds`. It is only a fallback: every stored pod has this field.
 const GRACE_SECONDS_DEFAULT: i64 = 30;
 
 /// The termination notice of the machine that a pod runs on.
 pub(crate) fn notice_of(cache: &Cache, pod: &Pod) -> Option<TerminationNotice> {
     let node = cache.get::<Node>(&ObjectKey::new("", node_name(pod)?))?;
-    eviction(node)
+    termination_notice_of(node)
 }
 
 /// Whether the pod has a volume that moves with the pod to another node. Such a volume can be saved only after the pod
-/// has ended. This also holds for a pod that was created while the volume was already moving.
+/// has ended. The result is also true for a pod that was created while the volume was already moving.
 pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
@@ -49,38 +49,43 @@ pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
 /// early enough to get its whole grace period, if the notice period is long enough.
 pub(crate) fn deletion_deadline(
     pod: &Pod,
-    eviction: &TerminationNotice,
+    notice: &TerminationNotice,
     has_moving_volume: bool,
 ) -> Timestamp {
     if has_moving_volume {
-        return eviction.since;
+        return notice.since;
     }
-    let end = eviction.deadline - DEADLINE_MARGIN;
-    let notice = end.duration_since(eviction.since).max(SignedDuration::ZERO);
-    let is_replaced = controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet");
-    let grace_max = if is_replaced { notice / 2 } else { notice };
-    end - own_grace(pod).min(grace_max)
+    let end = notice.deadline - DEADLINE_MARGIN;
+    let notice_period = end.duration_since(notice.since).max(SignedDuration::ZERO);
+    let gets_replacement =
+        controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet");
+    let grace_max = if gets_replacement {
+        notice_period / 2
+    } else {
+        notice_period
+    };
+    end - configured_grace_period(pod).min(grace_max)
 }
 
 /// The grace period in seconds for a pod that is deleted now: the pod's own grace period, but at most the time left
 /// before the deadline. A pod with a moving volume gets at most a third of that time; the rest is for saving the volume.
 pub(crate) fn grace_seconds(
     pod: &Pod,
-    eviction: &TerminationNotice,
+    notice: &TerminationNotice,
     now: Timestamp,
     has_moving_volume: bool,
 ) -> i64 {
-    let mut time_left = (eviction.deadline - DEADLINE_MARGIN).duration_since(now);
+    let mut time_left = (notice.deadline - DEADLINE_MARGIN).duration_since(now);
     if has_moving_volume {
         time_left /= 3;
     }
-    own_grace(pod)
+    configured_grace_period(pod)
         .min(time_left)
         .as_secs()
         .max(GRACE_SECONDS_MIN)
 }
 
-fn own_grace(pod: &Pod) -> SignedDuration {
+fn configured_grace_period(pod: &Pod) -> SignedDuration {
     let spec = pod.spec.as_ref();
     let seconds = spec.and_then(|spec| spec.termination_grace_period_seconds);
     SignedDuration::from_secs(seconds.unwrap_or(GRACE_SECONDS_DEFAULT).max(0))
@@ -104,16 +109,16 @@ mod tests {
 
     #[test]
     fn the_grace_period_ends_two_seconds_before_the_machine_is_terminated() {
-        let eviction = |notice: i64| TerminationNotice {
+        let notice_with = |period: i64| TerminationNotice {
             incarnation: String::new(),
             since: at(100),
-            deadline: at(100 + notice),
+            deadline: at(100 + period),
         };
         let set = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "u", "controller": true}]);
         let no_owner = json!([]);
         // Inputs: notice period, the pod's own grace period, its owner, and whether it has a moving volume.
         // Expected: seconds from the notice to the deletion, and the grace period of that deletion.
-        for (notice, own_grace_seconds, owner, has_moving_volume, deleted_after, grace) in [
+        for (period, own_grace_seconds, owner, has_moving_volume, deleted_after, grace) in [
             (30, 30, &set, false, 14, 14),
             (30, 5, &set, false, 23, 5),
             (120, 30, &set, false, 88, 30),
@@ -126,17 +131,17 @@ mod tests {
             (120, 30, &no_owner, true, 0, 30),
             (0, 30, &no_owner, true, 0, 1),
         ] {
-            let (pod, eviction) = (pod(own_grace_seconds, owner), eviction(notice));
-            let deletion_deadline = deletion_deadline(&pod, &eviction, has_moving_volume);
+            let (pod, notice) = (pod(own_grace_seconds, owner), notice_with(period));
+            let deletion_deadline = deletion_deadline(&pod, &notice, has_moving_volume);
             let deleted_at = deletion_deadline.max(at(100));
             let actual = (
                 deletion_deadline.as_second() - 100,
-                grace_seconds(&pod, &eviction, deleted_at, has_moving_volume),
+                grace_seconds(&pod, &notice, deleted_at, has_moving_volume),
             );
             assert_eq!(
                 actual,
                 (deleted_after, grace),
-                "{notice} s, own grace {own_grace_seconds} s, {owner}, {has_moving_volume}"
+                "{period} s, own grace {own_grace_seconds} s, {owner}, {has_moving_volume}"
             );
         }
     }

@@ -4,14 +4,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Map, Value, json};
 
 /// The `metadata` for a patch that must fail if the object has changed: the object's `uid` and `resourceVersion`.
-pub(crate) fn at_this_version(meta: &ObjectMeta) -> Map<String, Value> {
+pub(crate) fn version_precondition(meta: &ObjectMeta) -> Map<String, Value> {
     let mut map = Map::new();
     map.insert("uid".into(), json!(meta.uid));
     map.insert("resourceVersion".into(), json!(meta.resource_version));
     map
 }
 
-/// The owner reference of an object that a controller creates.
+/// The owner reference that marks `owner` as the controller of another object.
 pub(crate) fn controller_reference(
     api_version: &str,
     kind: &str,
@@ -28,8 +28,8 @@ pub(crate) fn controller_reference(
 }
 
 /// A patch that replaces an object's owners, if the object has not changed since it was read.
-pub(crate) fn set_owners(meta: &ObjectMeta, owners: &[OwnerReference]) -> Value {
-    let mut metadata = at_this_version(meta);
+pub(crate) fn owners_patch(meta: &ObjectMeta, owners: &[OwnerReference]) -> Value {
+    let mut metadata = version_precondition(meta);
     let owners = if owners.is_empty() {
         Value::Null
     } else {
@@ -40,12 +40,12 @@ pub(crate) fn set_owners(meta: &ObjectMeta, owners: &[OwnerReference]) -> Value 
 }
 
 /// A patch that removes the finalizers in `removed`, if the object has not changed since it was read.
-pub(crate) fn without_finalizers(meta: &ObjectMeta, removed: &[&str]) -> Value {
+pub(crate) fn remove_finalizers_patch(meta: &ObjectMeta, removed: &[&str]) -> Value {
     let finalizers = meta.finalizers.iter().flatten();
     let remaining: Vec<_> = finalizers
         .filter(|f| !removed.contains(&f.as_str()))
         .collect();
-    let mut metadata = at_this_version(meta);
+    let mut metadata = version_precondition(meta);
     let remaining = if remaining.is_empty() {
         Value::Null
     } else {

@@ -1,8 +1,8 @@
-//! Deletes pods that are bound to a node whose Node object no longer exists. It also removes the Job tracking finalizer
-//! from pods that no longer belong to a Job.
+//! [`PodCleanup`] deletes pods that are bound to a node whose Node object no longer exists. It also removes the Job
+//! tracking finalizer from pods that no longer belong to a Job.
 //!
-//! The controller deletes these pods without delay. The cache applies the leader's changes in order, so a Node that is
-//! missing from the cache was really deleted.
+//! The controller does not wait for a missing Node to appear. The cache applies the leader's changes in order, so a
+//! Node that is missing from the cache was really deleted.
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
@@ -10,9 +10,9 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
 
-use super::job::{TRACKING_FINALIZER, release};
+use super::job::{TRACKING_FINALIZER, untrack_pod};
 use super::kinds::has_finalizer;
-use super::{Controller, Outcome, ReconcileError, next_keys};
+use super::{Controller, Outcome, ReconcileError, first_batch};
 use crate::resource::cache::pods::node_name;
 use crate::resource::cache::{Cached, Change, controller_of};
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
@@ -21,10 +21,10 @@ const WRITER: Writer = Writer {
     user: "system:kagero:pod-garbage-collector",
 };
 
-/// An owner id (see `Controller::owner`) is either a Job's UID, or this prefix followed by a node's name.
+/// An owner id (see `Controller::changed_owner_id`) is either a Job's UID, or this prefix followed by a node's name.
 const NODE_OWNER_PREFIX: &str = "node ";
 
-/// The controller of pods without a node.
+/// The controller of pods whose Node or Job no longer exists.
 #[derive(Debug, Default)]
 pub struct PodCleanup;
 
@@ -38,8 +38,8 @@ impl Controller for PodCleanup {
         is_pod.then(|| change.key.clone()).into_iter().collect()
     }
 
-    /// Returns an owner id if the change deleted a node, or advanced the deletion of a Job.
-    fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
+    /// Returns an owner id if a Node was deleted, or if a Job's deletion has begun or progressed.
+    fn changed_owner_id(&self, change: &Change, cache: &Cache) -> Option<String> {
         match change.prefix.as_str() {
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
                 Some(format!("{NODE_OWNER_PREFIX}{}", change.key.name))
@@ -51,8 +51,8 @@ impl Controller for PodCleanup {
 
     fn dependents(&self, owner: &str, cache: &Cache, last: Option<&ObjectKey>) -> Vec<ObjectKey> {
         match owner.strip_prefix(NODE_OWNER_PREFIX) {
-            Some(node) => next_keys(cache.pod_summaries_on(node, last).map(|(key, _)| key)),
-            None => next_keys(cache.owned_keys::<Pod>(owner, last)),
+            Some(node) => first_batch(cache.pod_summaries_on(node, last).map(|(key, _)| key)),
+            None => first_batch(cache.owned_keys::<Pod>(owner, last)),
         }
     }
 
@@ -72,7 +72,7 @@ impl Controller for PodCleanup {
             return Ok(outcome);
         };
         if has_finalizer(&pod.metadata, TRACKING_FINALIZER) && !has_job(cache, key, pod) {
-            outcome.write(release(key, pod));
+            outcome.write(untrack_pod(key, pod));
         }
         let node = node_name(pod).map(|name| ObjectKey::new("", name));
         if node.is_some_and(|node| cache.get::<Node>(&node).is_none()) {
@@ -123,8 +123,8 @@ mod tests {
             deletion_progressed: true,
             labels_before: None,
         };
-        let node = PodCleanup.owner(&change, &world.cache).unwrap();
-        let keys = PodCleanup.dependents(&node, &world.cache, None);
+        let owner_id = PodCleanup.changed_owner_id(&change, &world.cache).unwrap();
+        let keys = PodCleanup.dependents(&owner_id, &world.cache, None);
         assert_eq!(keys, [ObjectKey::new("default", "a")]);
         world.settle(&[&PodCleanup]);
         assert_eq!(world.names::<Pod>(), ["c"]);

@@ -46,12 +46,12 @@ pub(crate) struct PodControl<'a> {
     meta: &'a ObjectMeta,
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
-    created: usize,
+    created_pods: usize,
     /// The size of the first pod created. The other pods have about the same size.
     pod_bytes: usize,
-    /// The total size of the claims that are created together with the pods.
+    /// The total size of the PersistentVolumeClaims that are created together with the pods.
     claim_bytes: usize,
-    events_written: usize,
+    pod_writes: usize,
 }
 
 impl<'a> PodControl<'a> {
@@ -68,20 +68,20 @@ impl<'a> PodControl<'a> {
             meta,
             now,
             entropy,
-            created: 0,
+            created_pods: 0,
             pod_bytes: 0,
             claim_bytes: 0,
-            events_written: 0,
+            pod_writes: 0,
         }
     }
 
     /// Whether no more pods should be created in this reconciliation.
     pub(crate) fn is_full(&self) -> bool {
-        let bytes = (self.created + 1) * self.pod_bytes + self.claim_bytes;
-        self.created >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
+        let bytes = (self.created_pods + 1) * self.pod_bytes + self.claim_bytes;
+        self.created_pods >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
     }
 
-    /// Counts a PersistentVolumeClaim that is created for a pod against [`BURST_BYTES_MAX`].
+    /// Adds the size of a pod's new PersistentVolumeClaim to the total that [`BURST_BYTES_MAX`] limits.
     pub(crate) fn count_claim(&mut self, claim: &Value) {
         self.claim_bytes += memory_bytes(claim);
     }
@@ -134,10 +134,10 @@ impl<'a> PodControl<'a> {
     pub(crate) fn create(&mut self, pod: Value, outcome: &mut Outcome) {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         let message = format!("Created pod: {name}");
-        if self.created == 0 {
+        if self.created_pods == 0 {
             self.pod_bytes = memory_bytes(&pod);
         }
-        self.created += 1;
+        self.created_pods += 1;
         let namespace = &self.key.namespace;
         let create = self
             .workload
@@ -162,9 +162,10 @@ impl<'a> PodControl<'a> {
         self.write(delete, "SuccessfulDelete", &message, outcome);
     }
 
+    /// Adds a write of a pod. Only the first [`POD_EVENTS_MAX`] writes get an Event.
     fn write(&mut self, request: Request, reason: &str, message: &str, outcome: &mut Outcome) {
-        self.events_written += 1;
-        if self.events_written > POD_EVENTS_MAX {
+        self.pod_writes += 1;
+        if self.pod_writes > POD_EVENTS_MAX {
             return outcome.write(request);
         }
         let event = self.event(Level::Normal, reason, message);
@@ -190,7 +191,7 @@ pub(crate) fn is_namespace_terminating(cache: &Cache, namespace: &str) -> bool {
 }
 
 /// The workloads of this kind that have a pod on the changed node.
-pub(crate) fn owners_on(kind: &str, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+pub(crate) fn workloads_on_node(kind: &str, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let owners: BTreeSet<ObjectKey> = cache
         .pod_summaries_on(&change.key.name, None)
         .filter_map(|(key, pod)| Some(ObjectKey::new(&key.namespace, pod.controller(kind)?)))

@@ -2,8 +2,8 @@
 //!
 //! The Events are derived from committed changes of the pods' statuses, so nodes need not send Events themselves. This
 //! is not a [`Controller`](super::Controller), because an Event is about a transition, and a reconciler sees only
-//! states. A change causes no Event if the cluster has no leader at that time. The Events `Pulled` and `Created` are
-//! never written, because a pod's status does not show these steps.
+//! states. If the cluster has no leader when a change is applied, the change causes no Event. The Events `Pulled` and
+//! `Created` are never written, because a pod's status does not show these steps.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::{EventSource, Level, event};
 use crate::resource::Request;
-use crate::store::{Event, Record};
+use crate::store::{self, Record};
 
 const PREFIX: &str = "pods/";
 /// The component that writes these Events in Kubernetes.
@@ -32,17 +32,18 @@ struct Pod {
     status: Status,
 }
 
-/// Decodes only the metadata that Events need. This runs on Raft's thread, and a pod may have 50,000 annotations.
+/// Decodes only the metadata that Events need. Decoding must be fast, because it runs on Raft's thread, and a pod may
+/// have 50,000 annotations.
 fn needed_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Needed {
+    struct NeededMetadata {
         name: Option<String>,
         namespace: Option<String>,
         uid: Option<String>,
         deletion_timestamp: Option<Time>,
     }
-    let needed = Needed::deserialize(deserializer)?;
+    let needed = NeededMetadata::deserialize(deserializer)?;
     Ok(ObjectMeta {
         name: needed.name,
         namespace: needed.namespace,
@@ -77,7 +78,11 @@ impl Pod {
 type EventContent = (Level, &'static str, String);
 
 /// Returns the requests that create Events about these changes. Changes of objects other than pods are ignored.
-pub fn pod_events(changes: &[Event], now: Timestamp, entropy: &mut dyn RngCore) -> Vec<Request> {
+pub fn pod_events(
+    changes: &[store::Event],
+    now: Timestamp,
+    entropy: &mut dyn RngCore,
+) -> Vec<Request> {
     let mut requests = Vec::new();
     for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
         let Some(pod) = change.current.as_ref().and_then(Pod::read) else {
@@ -90,14 +95,14 @@ pub fn pod_events(changes: &[Event], now: Timestamp, entropy: &mut dyn RngCore) 
             kind: "Pod",
             meta: &pod.metadata,
         };
-        for (level, reason, message) in transitions(before.as_ref(), &pod) {
+        for (level, reason, message) in transition_events(before.as_ref(), &pod) {
             requests.push(event(source, level, reason, &message, now, entropy));
         }
     }
     requests
 }
 
-fn transitions(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
+fn transition_events(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
     let mut contents = Vec::new();
     let is_terminating = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
     let is_newly_terminating = is_terminating(pod) && !before.is_some_and(is_terminating);
@@ -137,8 +142,8 @@ fn started_event(
     (!is_same_instance).then(|| (Level::Normal, "Started", message()))
 }
 
-/// The last termination of a container, if the container could not be started at all.
-fn start_error(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+/// The container's most recent terminated state, if that state says that the container could not be started.
+fn last_start_error(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let states = [container.state.as_ref(), container.last_state.as_ref()];
     let mut states = states.into_iter().flatten();
     let terminated = states.find_map(|state| state.terminated.as_ref())?;
@@ -149,8 +154,8 @@ fn failed_start_event(
     previous: Option<&ContainerStatus>,
     container: &ContainerStatus,
 ) -> Option<EventContent> {
-    let terminated = start_error(container)?;
-    if previous.and_then(start_error) == Some(terminated) {
+    let terminated = last_start_error(container)?;
+    if previous.and_then(last_start_error) == Some(terminated) {
         return None;
     }
     let why = terminated.message.as_deref().unwrap_or_default();
@@ -256,7 +261,7 @@ mod tests {
     }
 
     fn events(before: Option<&Value>, after: &Value) -> Vec<Value> {
-        let change = Event {
+        let change = store::Event {
             revision: 7,
             key: "pods/default/p".into(),
             previous: before.map(record),
@@ -272,7 +277,7 @@ mod tests {
         requests.into_iter().map(object).collect()
     }
 
-    fn events_between(before: Option<&Value>, after: &Value) -> Vec<String> {
+    fn event_texts(before: Option<&Value>, after: &Value) -> Vec<String> {
         let text = |event: Value| {
             let text = |name: &str| event[name].as_str().unwrap().to_owned();
             format!("{} {}: {}", text("type"), text("reason"), text("message"))
@@ -281,12 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_reported_once_per_instance() {
+    fn a_start_is_reported_once_per_container_id() {
         let (first, second) = (pod(running("r://a")), pod(running("r://b")));
         let started = ["Normal Started: Started container c"];
-        assert_eq!(events_between(Some(&pod(json!({}))), &first), started);
-        assert!(events_between(Some(&first), &first).is_empty());
-        assert_eq!(events_between(Some(&first), &second), started);
+        assert_eq!(event_texts(Some(&pod(json!({}))), &first), started);
+        assert!(event_texts(Some(&first), &first).is_empty());
+        assert_eq!(event_texts(Some(&first), &second), started);
         let event = &events(None, &first)[0];
         assert_eq!(event["source"]["component"], "kubelet");
         assert_eq!(
@@ -302,16 +307,16 @@ mod tests {
         let mut terminating = live.clone();
         terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
         assert_eq!(
-            events_between(Some(&live), &terminating),
+            event_texts(Some(&live), &terminating),
             ["Normal Killing: Stopping container c"]
         );
-        assert!(events_between(Some(&terminating), &terminating).is_empty());
+        assert!(event_texts(Some(&terminating), &terminating).is_empty());
     }
 
     #[test]
     fn a_container_error_becomes_an_event_when_it_changes() {
         let creating = pod(waiting("ContainerCreating", None));
-        assert!(events_between(None, &creating).is_empty());
+        assert!(event_texts(None, &creating).is_empty());
         let cases = [
             (
                 "ErrImagePull",
@@ -352,8 +357,8 @@ mod tests {
         ];
         for (reason, message, expected) in cases {
             let current = pod(waiting(reason, Some(message)));
-            assert_eq!(events_between(Some(&creating), &current), [expected]);
-            assert!(events_between(Some(&current), &current).is_empty());
+            assert_eq!(event_texts(Some(&creating), &current), [expected]);
+            assert!(event_texts(Some(&current), &current).is_empty());
         }
     }
 
@@ -361,12 +366,12 @@ mod tests {
     fn waiting_for_a_lease_is_a_warning_only_after_the_container_has_run() {
         let mut status = waiting("WaitingForLease", Some("not yet"));
         assert_eq!(
-            events_between(None, &pod(status.clone())),
+            event_texts(None, &pod(status.clone())),
             ["Normal WaitingForLease: not yet"]
         );
         status["containerID"] = json!("r://a");
         assert_eq!(
-            events_between(Some(&pod(running("r://a"))), &pod(status)),
+            event_texts(Some(&pod(running("r://a"))), &pod(status)),
             ["Warning Failed: Error: not yet"]
         );
     }
@@ -380,9 +385,9 @@ mod tests {
             failed("2026-01-01T00:00:10Z"),
         );
         let expected = ["Warning Failed: Error: failed to start container c: no such file"];
-        assert_eq!(events_between(Some(&pod(json!({}))), &first), expected);
-        assert!(events_between(Some(&first), &first).is_empty());
-        assert_eq!(events_between(Some(&first), &second), expected);
+        assert_eq!(event_texts(Some(&pod(json!({}))), &first), expected);
+        assert!(event_texts(Some(&first), &first).is_empty());
+        assert_eq!(event_texts(Some(&first), &second), expected);
     }
 
     #[test]
@@ -390,18 +395,18 @@ mod tests {
         // Comparing every container with every other container would take minutes here.
         let mut large_pod = pod(running("r://a"));
         let first_container = large_pod["status"]["containerStatuses"][0].take();
-        let named = |n: usize| {
+        let container_with_number = |n: usize| {
             let mut container = first_container.clone();
             container["name"] = format!("c{n}").into();
             container
         };
-        large_pod["status"]["containerStatuses"] = (0..20_000).map(named).collect();
-        assert!(events_between(Some(&large_pod), &large_pod).is_empty());
+        large_pod["status"]["containerStatuses"] = (0..20_000).map(container_with_number).collect();
+        assert!(event_texts(Some(&large_pod), &large_pod).is_empty());
     }
 
     #[test]
     fn deleted_pods_and_other_kinds_are_ignored() {
-        let change = |key: &str, current: Option<&Value>| Event {
+        let change = |key: &str, current: Option<&Value>| store::Event {
             revision: 7,
             key: key.into(),
             previous: None,

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use rand::{Rng, RngCore};
 
-/// First back-off after a failure. The next batch of changes usually resolves a conflict.
+/// The first back-off after a failure. It is short, because a write conflict is usually gone after the cache's next
+/// update.
 const BACKOFF_FIRST: Duration = Duration::from_millis(10);
 /// The longest back-off. After a user has fixed a problem, the next retry comes within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
@@ -17,14 +18,14 @@ const FAILURES_COUNTED_MAX: u32 = 13;
 
 /// Keys waiting for work.
 ///
-/// Invariants: a key is in `ready` at most once. `queued` holds the same keys as `ready`. `delays` and `due` hold the
+/// Invariants: a key is in `ready` at most once. `ready_set` holds the same keys as `ready`. `due_by_key` and `due_by_time` hold the
 /// same pairs. A busy key is never in `ready`. So the queue's size is bounded by the number of distinct keys.
 #[derive(Debug)]
 pub struct WorkQueue<K> {
     ready: VecDeque<K>,
-    queued: BTreeSet<K>,
-    delays: BTreeMap<K, Duration>,
-    due: BTreeSet<(Duration, K)>,
+    ready_set: BTreeSet<K>,
+    due_by_key: BTreeMap<K, Duration>,
+    due_by_time: BTreeSet<(Duration, K)>,
     /// The busy keys. The value is `true` if the key must be queued again after `done`.
     busy: BTreeMap<K, bool>,
     failures: BTreeMap<K, u32>,
@@ -34,9 +35,9 @@ impl<K: Ord + Clone> Default for WorkQueue<K> {
     fn default() -> Self {
         Self {
             ready: VecDeque::new(),
-            queued: BTreeSet::new(),
-            delays: BTreeMap::new(),
-            due: BTreeSet::new(),
+            ready_set: BTreeSet::new(),
+            due_by_key: BTreeMap::new(),
+            due_by_time: BTreeSet::new(),
             busy: BTreeMap::new(),
             failures: BTreeMap::new(),
         }
@@ -46,23 +47,23 @@ impl<K: Ord + Clone> Default for WorkQueue<K> {
 impl<K: Ord + Clone> WorkQueue<K> {
     /// Queues a key. A busy key is queued only after [`done`](Self::done).
     pub fn add(&mut self, key: K) {
-        if let Some(is_dirty) = self.busy.get_mut(&key) {
-            *is_dirty = true;
-        } else if self.queued.insert(key.clone()) {
+        if let Some(must_requeue) = self.busy.get_mut(&key) {
+            *must_requeue = true;
+        } else if self.ready_set.insert(key.clone()) {
             self.ready.push_back(key);
         }
     }
 
     /// Queues a key at the time `at`. If the key is already due at an earlier time, the earlier time stays.
     pub fn add_at(&mut self, key: K, at: Duration) {
-        if let Some(&earlier) = self.delays.get(&key) {
-            if earlier <= at {
+        if let Some(&scheduled_at) = self.due_by_key.get(&key) {
+            if scheduled_at <= at {
                 return;
             }
-            self.due.remove(&(earlier, key.clone()));
+            self.due_by_time.remove(&(scheduled_at, key.clone()));
         }
-        self.delays.insert(key.clone(), at);
-        self.due.insert((at, key));
+        self.due_by_key.insert(key.clone(), at);
+        self.due_by_time.insert((at, key));
     }
 
     /// Queues a key after its back-off, which grows with each failure since [`succeeded`](Self::succeeded).
@@ -91,11 +92,11 @@ impl<K: Ord + Clone> WorkQueue<K> {
 
     /// Returns the next key to work on, and marks it as busy. The caller must call [`done`](Self::done) afterwards.
     pub fn take(&mut self, now: Duration) -> Option<K> {
-        self.promote(now);
+        self.queue_due_keys(now);
         let key = self.ready.pop_front()?;
         assert!(
-            self.queued.remove(&key),
-            "a ready key should be in `queued`"
+            self.ready_set.remove(&key),
+            "a ready key should be in `ready_set`"
         );
         let before = self.busy.insert(key.clone(), false);
         assert!(before.is_none(), "a ready key should not be busy");
@@ -114,12 +115,12 @@ impl<K: Ord + Clone> WorkQueue<K> {
         if !self.ready.is_empty() {
             return Some(now);
         }
-        self.due.first().map(|(at, _)| *at)
+        self.due_by_time.first().map(|(at, _)| *at)
     }
 
     /// The number of keys that are ready, delayed or busy.
     pub fn len(&self) -> usize {
-        self.ready.len() + self.due.len() + self.busy.len()
+        self.ready.len() + self.due_by_time.len() + self.busy.len()
     }
 
     /// Whether there is nothing to do, now or later.
@@ -128,13 +129,13 @@ impl<K: Ord + Clone> WorkQueue<K> {
     }
 
     /// Moves the keys whose delay has passed to `ready`.
-    fn promote(&mut self, now: Duration) {
-        while let Some((at, key)) = self.due.first().cloned() {
+    fn queue_due_keys(&mut self, now: Duration) {
+        while let Some((at, key)) = self.due_by_time.first().cloned() {
             if at > now {
                 break;
             }
-            self.due.remove(&(at, key.clone()));
-            self.delays.remove(&key);
+            self.due_by_time.remove(&(at, key.clone()));
+            self.due_by_key.remove(&key);
             self.add(key);
         }
     }

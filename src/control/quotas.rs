@@ -1,5 +1,6 @@
-//! [`ResourceQuotas`] counts what the objects of a namespace use. A new object is counted when it is written
-//! (`resource/plan/admission.rs`). This controller subtracts deleted objects, and counts all objects for a new quota.
+//! [`ResourceQuotas`] counts what the objects of a namespace use. Admission (`resource/plan/admission.rs`) adds the
+//! usage of each new object. This controller recounts all objects, which is needed after a deletion and for a new
+//! quota.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::kinds::each_kind;
-use super::patches::at_this_version;
+use super::patches::version_precondition;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::admission::quota::{
-    Amounts, Object, counts_for, hard, is_in_scope, text, usage,
+    Amounts, Object, counts_for, format_amount, hard_limits, is_in_scope, usage,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::schema::quantity::Quantity;
@@ -34,7 +35,7 @@ impl Controller for ResourceQuotas {
         "resourcequota-controller"
     }
 
-    /// All quotas of the changed object's namespace that count its kind.
+    /// Returns the quotas in the changed object's namespace that count the object's kind.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         if change.key.namespace.is_empty() {
             return Vec::new();
@@ -66,18 +67,18 @@ impl Controller for ResourceQuotas {
         let Some(quota) = cache.get::<ResourceQuota>(key) else {
             return Ok(outcome);
         };
-        let hard = hard(quota);
-        let mut used: Amounts = hard
+        let limits = hard_limits(quota);
+        let mut used: Amounts = limits
             .keys()
             .map(|name| (name.clone(), Quantity::default()))
             .collect();
-        each_kind!(T => if hard.keys().any(|name| counts_for(T::PREFIX, name)) {
+        each_kind!(T => if limits.keys().any(|name| counts_for(T::PREFIX, name)) {
             let objects = cache.in_namespace::<T>(&key.namespace).map(|(key, _)| key);
             add_usage(cache, quota, T::PREFIX, &mut objects.into_iter(), now, &mut used, &mut outcome);
         });
         let used = used.into_iter().map(|(name, sum)| {
-            let text = text(&name, sum);
-            (name, Text(text))
+            let text = format_amount(&name, sum);
+            (name, QuantityText(text))
         });
         let status = ResourceQuotaStatus {
             hard: quota.spec.as_ref().and_then(|spec| spec.hard.clone()),
@@ -87,14 +88,15 @@ impl Controller for ResourceQuotas {
             // If admission has counted a new object since the cache was updated, the quota's version has changed, and
             // this outdated write fails.
             let status = as_merge_patch(quota, json!(status));
-            let patch = json!({"metadata": at_this_version(&quota.metadata), "status": status});
+            let patch =
+                json!({"metadata": version_precondition(&quota.metadata), "status": status});
             outcome.write(WRITER.patch::<ResourceQuota>(key, patch).on("status"));
         }
         Ok(outcome)
     }
 }
 
-/// Adds what the objects of one kind use.
+/// Adds the usage of the objects of one kind to `used`.
 fn add_usage(
     cache: &Cache,
     quota: &ResourceQuota,
@@ -160,6 +162,7 @@ mod tests {
         world.get("resourcequotas/default/q").unwrap()["status"]["used"].clone()
     }
 
+    /// A new quota promptly gets a status with its limits and the current usage.
     #[test]
     fn quota_status_prompt() {
         let mut world = World::new();
@@ -199,9 +202,9 @@ mod tests {
      {
         let labels = json!({"a": "b"});
         let template = crate::control::world::template(&labels, "i:1");
-        let empty_spec = json!({"replicas": 0, "template": template});
+        let zero_replicas_spec = json!({"replicas": 0, "template": template});
         let spec_with = |selector: Value| {
-            let mut spec = empty_spec.clone();
+            let mut spec = zero_replicas_spec.clone();
             spec["selector"] = selector;
             spec
         };
@@ -238,6 +241,7 @@ mod tests {
         }
     }
 
+    /// A pod's requests count as used until the pod is deleted.
     #[test]
     fn quota_counts_pod() {
         let mut world = World::new();
@@ -250,6 +254,7 @@ mod tests {
         world.create("pods", pod("b", "1"));
     }
 
+    /// The controller corrects a status that a client has overwritten.
     #[test]
     fn quota_status_write() {
         let mut world = World::new();
@@ -278,7 +283,7 @@ mod tests {
         assert_eq!(used(&world)["pods"], "1");
         let outcome =
             ResourceQuotas.reconcile(&world.cache, &key("q"), world.now, &mut world.entropy);
-        world.pass(outcome.unwrap().requeue_after.unwrap());
+        world.advance_clock(outcome.unwrap().requeue_after.unwrap());
         world.settle(&[&ResourceQuotas]);
         assert_eq!(used(&world)["pods"], "0");
     }

@@ -18,15 +18,15 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationControll
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{Claims, ControllerRefManager, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, HasSelector, adopters, is_orphan, managers};
 use super::notice::{grace_seconds, has_moving_volume, notice_of};
 use super::patches::omit_zero;
 use super::pod_control::{
-    BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, owners_on,
+    BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, workloads_on_node,
 };
-use super::replicas::{available_in, deletion_order};
+use super::replicas::{deletion_order, time_until_available};
 use super::{Adopters, Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::eviction;
+use crate::resource::cache::nodes::termination_notice_of;
 use crate::resource::cache::pods::{is_active, is_ready, is_terminating, node_name, phase};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time;
@@ -44,19 +44,20 @@ const WORKLOAD: Workload = Workload {
 };
 /// How many of a ReplicaSet's newest failed pods are kept for inspection. Without a limit, every pod that a node
 /// refuses would stay forever.
-const FAILED_KEPT_MAX: usize = 20;
-/// A "held" pod is past its grace period, but a finalizer keeps it. A ReplicaSet stops creating pods when it has more
-/// held pods than `replicas` plus this number.
-const HELD_EXTRA_MAX: usize = 100;
+const FAILED_PODS_KEPT_MAX: usize = 20;
+/// A "held" pod is a deleted pod whose grace period has ended, but which a finalizer still keeps. A ReplicaSet stops
+/// creating pods when it has more held pods than `replicas` plus this number.
+const EXTRA_HELD_PODS_MAX: usize = 100;
 /// Pod creation is throttled if more than this many pods that were created within [`FAILURE_WINDOW`] have failed.
 /// One fault can make every new pod fail, and each pod costs the cluster some writes.
 const FAILURES_BEFORE_THROTTLE: usize = 5;
 const FAILURE_WINDOW: Duration = Duration::from_secs(600);
 /// While creation is throttled, at most this many pods are created at once.
-const FAILURE_BURST: usize = 10;
+const THROTTLED_BURST: usize = 10;
 /// While creation is throttled, no pod is created until the newest failed pod has reached this age.
-const FAILURE_DELAY: Duration = Duration::from_secs(10);
-/// If the template's `nodeName` is a node with a termination notice, that node is checked again after this delay.
+const THROTTLED_DELAY: Duration = Duration::from_secs(10);
+/// If the template's `nodeName` pins the pods to a node with a termination notice, no pods are created, and the node is
+/// checked again after this delay.
 const PINNED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The controller of ReplicaSets.
@@ -76,9 +77,9 @@ struct DesiredPods<'a> {
 
 /// The numbers in a set's status.
 #[derive(PartialEq, Eq)]
-struct Counts {
+struct StatusCounts {
     replicas: i32,
-    labeled: i32,
+    fully_labeled: i32,
     ready: i32,
     available: i32,
     observed_generation: Option<i64>,
@@ -89,16 +90,16 @@ struct Counts {
 /// The condition of a set that has too few pods because a pod could not be created.
 const FAILURE_CONDITION: &str = "ReplicaFailure";
 
-/// A kind that keeps a number of equal pods.
-trait Replicated: Claims {
+/// A kind that maintains a number of identical pods: ReplicaSet or ReplicationController.
+trait ReplicatedKind: HasSelector {
     const WORKLOAD: Workload;
     fn desired(&self) -> Option<DesiredPods<'_>>;
-    fn counts(&self) -> Option<Counts>;
+    fn counts(&self) -> Option<StatusCounts>;
 }
 
-macro_rules! replicated {
+macro_rules! impl_replicated_kind {
     ($kind:ident, $controller:ident, $workload:expr) => {
-        impl Replicated for $kind {
+        impl ReplicatedKind for $kind {
             const WORKLOAD: Workload = $workload;
 
             fn desired(&self) -> Option<DesiredPods<'_>> {
@@ -111,13 +112,13 @@ macro_rules! replicated {
                 })
             }
 
-            fn counts(&self) -> Option<Counts> {
+            fn counts(&self) -> Option<StatusCounts> {
                 let status = self.status.as_ref()?;
                 let mut conditions = status.conditions.iter().flatten();
-                Some(Counts {
+                Some(StatusCounts {
                     has_failure: conditions.any(|condition| condition.type_ == FAILURE_CONDITION),
                     replicas: status.replicas,
-                    labeled: status.fully_labeled_replicas.unwrap_or_default(),
+                    fully_labeled: status.fully_labeled_replicas.unwrap_or_default(),
                     ready: status.ready_replicas.unwrap_or_default(),
                     available: status.available_replicas.unwrap_or_default(),
                     observed_generation: status.observed_generation,
@@ -135,7 +136,7 @@ macro_rules! replicated {
                     $kind::PREFIX => vec![change.key.clone()],
                     Pod::PREFIX => managers::<$kind>(change),
                     // The node's termination notice may have been added or withdrawn.
-                    Node::PREFIX => owners_on($kind::WORKLOAD.kind, change, cache),
+                    Node::PREFIX => workloads_on_node($kind::WORKLOAD.kind, change, cache),
                     _ => Vec::new(),
                 }
             }
@@ -170,8 +171,8 @@ macro_rules! replicated {
     };
 }
 
-replicated!(ReplicaSet, ReplicaSets, WORKLOAD);
-replicated!(
+impl_replicated_kind!(ReplicaSet, ReplicaSets, WORKLOAD);
+impl_replicated_kind!(
     ReplicationController,
     ReplicationControllers,
     Workload {
@@ -184,7 +185,7 @@ replicated!(
     }
 );
 
-fn reconcile<T: Replicated>(
+fn reconcile<T: ReplicatedKind>(
     cache: &Cache,
     key: &ObjectKey,
     now: Timestamp,
@@ -204,7 +205,7 @@ fn reconcile<T: Replicated>(
         return Ok(outcome);
     }
     let failed = failed_pods(&pods);
-    // Past its grace period, only a finalizer keeps a pod.
+    // A deleted pod that still exists after its grace period is held by a finalizer.
     let is_past_grace = |pod: &Pod| {
         pod.metadata
             .deletion_timestamp
@@ -215,13 +216,17 @@ fn reconcile<T: Replicated>(
     pods.retain(|(_, pod)| is_active(pod));
     let mut deleted = BTreeSet::new();
     if set.meta().deletion_timestamp.is_none() && !is_namespace_terminating(cache, &key.namespace) {
-        for (key, pod) in failed.iter().skip(FAILED_KEPT_MAX).take(BURST_PODS_MAX) {
+        for (key, pod) in failed
+            .iter()
+            .skip(FAILED_PODS_KEPT_MAX)
+            .take(BURST_PODS_MAX)
+        {
             let delete = T::WORKLOAD.writer.delete::<Pod>(key, &pod.metadata);
             outcome.write(delete);
         }
-        let mut throttle = Throttle::after(&failed, now);
+        let mut throttle = Throttle::from_failures(&failed, now);
         // A finalizer may hold pods forever. Held pods are replaced, but only up to a limit.
-        let held_max = usize::try_from(desired.replicas).unwrap_or_default() + HELD_EXTRA_MAX;
+        let held_max = usize::try_from(desired.replicas).unwrap_or_default() + EXTRA_HELD_PODS_MAX;
         if held > held_max {
             throttle.burst = 0;
         }
@@ -263,7 +268,7 @@ struct Throttle {
 }
 
 impl Throttle {
-    fn after(failed: &[(&ObjectKey, &Arc<Pod>)], now: Timestamp) -> Self {
+    fn from_failures(failed: &[(&ObjectKey, &Arc<Pod>)], now: Timestamp) -> Self {
         let age = |pod: &Pod| Duration::try_from(now - creation_time(pod)).unwrap_or_default();
         let recent = failed
             .iter()
@@ -273,9 +278,9 @@ impl Throttle {
             wait: Duration::ZERO,
         };
         if recent.count() > FAILURES_BEFORE_THROTTLE {
-            let newest = failed.first().map_or(FAILURE_DELAY, |(_, pod)| age(pod));
-            throttle.burst = FAILURE_BURST;
-            throttle.wait = FAILURE_DELAY.saturating_sub(newest);
+            let newest_age = failed.first().map_or(THROTTLED_DELAY, |(_, pod)| age(pod));
+            throttle.burst = THROTTLED_BURST;
+            throttle.wait = THROTTLED_DELAY.saturating_sub(newest_age);
         }
         throttle
     }
@@ -285,19 +290,19 @@ impl Throttle {
 /// machine with a notice is deleted when a replacement is ready. Returns the keys of the deleted pods.
 fn scale<'a>(
     cache: &Cache,
-    target: &DesiredPods<'_>,
+    desired_pods: &DesiredPods<'_>,
     pods: &[(&'a ObjectKey, &'a Arc<Pod>)],
     throttle: &Throttle,
     now: Timestamp,
     control: &mut PodControl<'_>,
     outcome: &mut Outcome,
 ) -> BTreeSet<&'a ObjectKey> {
-    let desired = usize::try_from(target.replicas).unwrap_or_default();
+    let desired = usize::try_from(desired_pods.replicas).unwrap_or_default();
     let has_notice = |pod: &Pod| notice_of(cache, pod).is_some();
     let (leaving, staying): (Vec<_>, Vec<_>) =
         pods.iter().copied().partition(|(_, pod)| has_notice(pod));
     let missing = desired.saturating_sub(staying.len());
-    if missing > 0 && is_pinned_to_draining_node(cache, target.template) {
+    if missing > 0 && is_pinned_to_draining_node(cache, desired_pods.template) {
         // Each new pod would be evicted from that node at once, and would have to be replaced again.
         outcome.requeue_within(PINNED_RETRY_DELAY);
     } else if missing > 0 && !throttle.wait.is_zero() {
@@ -307,21 +312,21 @@ fn scale<'a>(
             if control.is_full() {
                 break;
             }
-            let pod = control.pod_with_generated_name(cache, target.template);
+            let pod = control.pod_with_generated_name(cache, desired_pods.template);
             control.create(pod, outcome);
         }
     }
-    let serving = staying.iter().filter(|(_, pod)| is_ready(pod)).count();
-    let spare = (serving + leaving.len()).saturating_sub(desired);
+    let ready_count = staying.iter().filter(|(_, pod)| is_ready(pod)).count();
+    let replaced_count = (ready_count + leaving.len()).saturating_sub(desired);
     let excess = staying.len().saturating_sub(desired).min(BURST_PODS_MAX);
-    let victims = pods_to_delete(&leaving, spare).into_iter();
-    let victims = victims.chain(pods_to_delete(&staying, excess));
+    let to_delete = pods_to_delete(&leaving, replaced_count).into_iter();
+    let to_delete = to_delete.chain(pods_to_delete(&staying, excess));
     let mut deleted = BTreeSet::new();
-    for (pod_key, pod) in victims.take(BURST_PODS_MAX) {
+    for (pod_key, pod) in to_delete.take(BURST_PODS_MAX) {
         let notice = notice_of(cache, pod);
         let deletion = Deletion {
             grace_period_seconds: notice
-                .map(|eviction| grace_seconds(pod, &eviction, now, has_moving_volume(cache, pod))),
+                .map(|notice| grace_seconds(pod, &notice, now, has_moving_volume(cache, pod))),
             ..Deletion::default()
         };
         control.delete(pod_key, pod, deletion, outcome);
@@ -335,7 +340,7 @@ fn is_pinned_to_draining_node(cache: &Cache, template: Option<&PodTemplateSpec>)
     let pod = template.and_then(|t| t.spec.as_ref());
     let node = pod.and_then(|pod| pod.node_name.as_deref());
     let node = node.and_then(|node| cache.get::<Node>(&ObjectKey::new("", node)));
-    node.is_some_and(|node| eviction(node).is_some())
+    node.is_some_and(|node| termination_notice_of(node).is_some())
 }
 
 /// The first `count` pods in deletion order. Usually `count` is 0; then the pods (perhaps 100,000) are not sorted.
@@ -350,16 +355,16 @@ fn pods_to_delete<'a>(
     for (_, pod) in pods {
         *pods_per_node.entry(node_name(pod)).or_default() += 1;
     }
-    let with_rank = |pod: &'a Arc<Pod>| (&**pod, pods_per_node[&node_name(pod)]);
+    let with_pods_on_node = |pod: &'a Arc<Pod>| (&**pod, pods_per_node[&node_name(pod)]);
     let mut order = pods.to_vec();
-    order.sort_by(|a, b| deletion_order(with_rank(a.1), with_rank(b.1)));
+    order.sort_by(|a, b| deletion_order(with_pods_on_node(a.1), with_pods_on_node(b.1)));
     order.truncate(count);
     order
 }
 
 /// Writes the pod counts to the set's status. Pods in `deleted` no longer count as ready, because a Deployment relies
 /// on this status and must never see more ready pods than there really are.
-fn update_status<T: Replicated>(
+fn update_status<T: ReplicatedKind>(
     key: &ObjectKey,
     set: &T,
     desired: &DesiredPods<'_>,
@@ -370,28 +375,28 @@ fn update_status<T: Replicated>(
 ) {
     let template = desired.template.and_then(|t| t.metadata.as_ref());
     let template_labels = template.and_then(|m| m.labels.clone()).unwrap_or_default();
-    let (mut labeled, mut ready, mut available) = (0, 0, 0);
+    let (mut fully_labeled, mut ready, mut available) = (0, 0, 0);
     for (pod_key, pod) in pods {
         // Both label maps are sorted and may be large, so compare them in a single pass.
         let mut labels = pod.metadata.labels.iter().flatten();
         let mut expected = template_labels.iter();
-        labeled += i32::from(expected.all(|label| labels.any(|other| other == label)));
+        fully_labeled += i32::from(expected.all(|label| labels.any(|other| other == label)));
         if deleted.contains(pod_key) {
             continue;
         }
         ready += i32::from(is_ready(pod));
-        match available_in(pod, desired.min_ready, now) {
+        match time_until_available(pod, desired.min_ready, now) {
             Some(Duration::ZERO) => available += 1,
-            Some(left) => outcome.requeue_within(left),
+            Some(time_left) => outcome.requeue_within(time_left),
             None => {}
         }
     }
     let before = set.counts();
     let has_all_pods = pods.len() as i32 >= desired.replicas;
-    let counts = Counts {
+    let counts = StatusCounts {
         has_failure: !has_all_pods && before.as_ref().is_some_and(|before| before.has_failure),
         replicas: pods.len() as i32,
-        labeled,
+        fully_labeled,
         ready,
         available,
         observed_generation: set.meta().generation,
@@ -399,7 +404,7 @@ fn update_status<T: Replicated>(
     if before.as_ref() != Some(&counts) {
         let mut status = json!({
             "replicas": counts.replicas,
-            "fullyLabeledReplicas": omit_zero(labeled),
+            "fullyLabeledReplicas": omit_zero(fully_labeled),
             "readyReplicas": omit_zero(ready),
             "availableReplicas": omit_zero(available),
             "observedGeneration": counts.observed_generation,
@@ -445,7 +450,7 @@ pub fn failure_condition_patch(
     }
 }
 
-fn add_condition<T: Replicated>(
+fn add_condition<T: ReplicatedKind>(
     cache: &Cache,
     key: &ObjectKey,
     condition: &Value,

@@ -21,13 +21,17 @@ fn ready_since(pod: &Pod) -> Option<Timestamp> {
 
 /// The time left until the pod has been ready for `min_ready`. Zero if the pod is already available, and `None` if
 /// the pod is not ready.
-pub(crate) fn available_in(pod: &Pod, min_ready: Duration, now: Timestamp) -> Option<Duration> {
+pub(crate) fn time_until_available(
+    pod: &Pod,
+    min_ready: Duration,
+    now: Timestamp,
+) -> Option<Duration> {
     let since = ready_since(pod)?;
     let elapsed = Duration::try_from(now.duration_since(since)).unwrap_or_default();
     Some(min_ready.saturating_sub(elapsed))
 }
 
-/// A number, or a percentage of `replicas`.
+/// Converts `value` to a number of pods. `value` is either a number, or a percentage of `replicas`.
 pub(crate) fn resolve_int_or_percent(value: &IntOrString, replicas: i32, round_up: bool) -> i32 {
     let percent: i64 = match value {
         IntOrString::Int(number) => return (*number).max(0),
@@ -38,6 +42,7 @@ pub(crate) fn resolve_int_or_percent(value: &IntOrString, replicas: i32, round_u
     i32::try_from(rounded).unwrap_or(i32::MAX)
 }
 
+/// The highest restart count among the pod's containers.
 fn restarts(pod: &Pod) -> i32 {
     let statuses = pod
         .status
@@ -53,6 +58,7 @@ fn deletion_cost(pod: &Pod) -> i32 {
     cost.and_then(|c| c.parse().ok()).unwrap_or_default()
 }
 
+/// A pod with a lower rank is deleted first.
 fn phase_rank(pod: &Pod) -> u8 {
     match phase(pod) {
         "" | "Pending" => 0,

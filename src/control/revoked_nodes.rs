@@ -1,7 +1,7 @@
 //! Deletes the Nodes of revoked workers. A worker is revoked if its name or its join token is on the revocation list.
 //!
-//! Deleting the Node ends the worker's session with the leader, and the worker's pods are replaced on other nodes. A
-//! revoked worker cannot join again (`actors/membership/workers.rs`).
+//! Deleting a worker's Node ends the worker's session with the leader, and the worker's pods are replaced on other
+//! nodes. A revoked worker cannot join again (`actors/membership/workers.rs`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::join_token;
 use crate::resource::cache::{Cached, Change, Partial, split_key};
-use crate::resource::rbac::{REVOKED, Revoked};
+use crate::resource::rbac::{REVOKED_KEY, Revoked};
 use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
@@ -22,9 +22,9 @@ const WRITER: Writer = Writer {
 #[derive(Debug, Default)]
 pub struct RevokedNodes;
 
-/// The ConfigMap that lists revoked names and tokens.
+/// The key of the ConfigMap that lists revoked names and tokens.
 fn revocation_list_key() -> ObjectKey {
-    let (_, key) = split_key(REVOKED).expect("the key has a prefix, a namespace and a name");
+    let (_, key) = split_key(REVOKED_KEY).expect("the key has a prefix, a namespace and a name");
     key
 }
 
@@ -69,7 +69,8 @@ impl Controller for RevokedNodes {
         if node.metadata.deletion_timestamp.is_none() {
             outcome.write(WRITER.delete::<Node>(key, &node.metadata));
         } else {
-            // Remove all finalizers: while the Node exists, the leader keeps sending Secrets to the worker.
+            // The Node is already being deleted. Remove all its finalizers, because while the Node exists, the leader
+            // keeps sending Secrets to the worker.
             let patch = json!({ "metadata": { "uid": node.metadata.uid, "finalizers": null } });
             outcome.write(WRITER.patch::<Node>(key, patch));
         }
@@ -84,7 +85,7 @@ mod tests {
     use crate::resource::cache::nodes::CONTACT;
 
     #[test]
-    fn revoked_workers_are_deleted_and_members_stay() {
+    fn revoked_workers_are_deleted_but_nodes_without_a_join_token_stay() {
         let mut world = World::new();
         world.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
         for (name, token) in [
@@ -98,17 +99,17 @@ mod tests {
             world.create("nodes", json!({"metadata": meta}));
         }
         world.settle(&[&RevokedNodes]);
-        assert_eq!(world.cluster_names::<Node>().len(), 4);
+        assert_eq!(world.cluster_scoped_names::<Node>().len(), 4);
         let meta = json!({"name": "kagero-revoked", "namespace": "kube-system"});
         let data = json!({"nodes": "n1\na\n"});
         world.create("configmaps", json!({"metadata": meta, "data": data}));
         world.settle(&[&RevokedNodes]);
-        assert_eq!(world.cluster_names::<Node>(), ["b", "c", "n1"]);
+        assert_eq!(world.cluster_scoped_names::<Node>(), ["b", "c", "n1"]);
         world.patch(
             "configmaps/kube-system/kagero-revoked",
             json!({"data": {"tokens": "spot"}}),
         );
         world.settle(&[&RevokedNodes]);
-        assert_eq!(world.cluster_names::<Node>(), ["c", "n1"]);
+        assert_eq!(world.cluster_scoped_names::<Node>(), ["c", "n1"]);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Roles`]: maintains the roles and bindings that every Kubernetes cluster has, and fills in the rules of aggregated
+//! [`Roles`] maintains the roles and bindings that every Kubernetes cluster has, and fills in the rules of aggregated
 //! ClusterRoles.
 //!
 //! The module `common` lists the default objects. Rules that a user adds to a default role are kept. Anything that a
@@ -25,9 +25,11 @@ const WRITER: Writer = Writer {
     user: "system:kagero:role-controller",
 };
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
-/// The maximum size of the rules of one aggregated ClusterRole, in bytes of memory. Such rules fit into one object.
+/// The maximum size of the rules of one aggregated ClusterRole, in bytes of memory. Rules of this size still fit into
+/// one object.
 const AGGREGATED_BYTES_MAX: usize = 1 << 20;
-/// The same for all aggregated ClusterRoles together. Thousands of small roles may aggregate one large role.
+/// The maximum size of the rules of all aggregated ClusterRoles together. Without this limit, thousands of aggregated
+/// roles could each copy the rules of one large role.
 const ALL_AGGREGATED_BYTES_MAX: usize = 8 << 20;
 
 /// The controller of the default roles and bindings. A key is the name of a ClusterRole, of a ClusterRoleBinding or of
@@ -84,11 +86,14 @@ impl Controller for Roles {
                 } else {
                     let default_role = default_role.filter(|_| is_auto_updated(&role.metadata));
                     (
-                        with_missing_rules(rules(role), default_role.map(common::Role::rules)),
+                        with_missing_rules(
+                            stored_rules(role),
+                            default_role.map(common::Role::rules),
+                        ),
                         true,
                     )
                 };
-                if rules != self::rules(role) {
+                if rules != stored_rules(role) {
                     let version = &role.metadata.resource_version;
                     let patch = json!({"metadata": {"resourceVersion": version}, "rules": rules});
                     let patch = WRITER.patch::<ClusterRole>(key, patch);
@@ -122,14 +127,14 @@ fn is_auto_updated(meta: &ObjectMeta) -> bool {
     setting.is_none_or(|setting| setting != "false")
 }
 
-/// The rules of a role, as `resource/rbac.rs` reads them.
-fn rules(role: &ClusterRole) -> Vec<Rule> {
-    role.rules.iter().flatten().map(convert).collect()
+/// The rules of a role, converted to the type that authorization (`resource/rbac.rs`) uses.
+fn stored_rules(role: &ClusterRole) -> Vec<Rule> {
+    role.rules.iter().flatten().map(to_rule).collect()
 }
 
-fn convert(stored: &PolicyRule) -> Rule {
+fn to_rule(stored: &PolicyRule) -> Rule {
     let [verbs, api_groups, resources, resource_names, urls] =
-        lists(stored).map(<[String]>::to_vec);
+        rule_fields(stored).map(<[String]>::to_vec);
     Rule {
         verbs,
         api_groups,
@@ -139,7 +144,7 @@ fn convert(stored: &PolicyRule) -> Rule {
     }
 }
 
-fn lists(rule: &PolicyRule) -> [&[String]; 5] {
+fn rule_fields(rule: &PolicyRule) -> [&[String]; 5] {
     [
         rule.verbs.as_slice(),
         rule.api_groups.as_deref().unwrap_or_default(),
@@ -151,11 +156,12 @@ fn lists(rule: &PolicyRule) -> [&[String]; 5] {
 
 /// The memory that the strings of a rule take.
 fn rule_bytes(rule: &PolicyRule) -> usize {
-    let strings = lists(rule).into_iter().flatten();
+    let strings = rule_fields(rule).into_iter().flatten();
     strings.map(|text| size_of::<String>() + text.len()).sum()
 }
 
-/// How large the rules of an aggregated role may become. Other roles never force the role to shrink.
+/// How large the rules of an aggregated role may become. If other roles have used up [`ALL_AGGREGATED_BYTES_MAX`], this
+/// role may still keep its current size.
 fn aggregated_bytes_max(cache: &Cache, role: &ClusterRole) -> usize {
     let bytes = |role: &ClusterRole| role.rules.iter().flatten().map(rule_bytes).sum::<usize>();
     let all = cache.list::<ClusterRole>();
@@ -209,22 +215,22 @@ fn aggregated_rules(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> (Vec<
                 continue;
             }
             for rule in other.rules.iter().flatten() {
-                if !seen_rules.insert(lists(rule)) {
+                if !seen_rules.insert(rule_fields(rule)) {
                     continue;
                 }
                 bytes += rule_bytes(rule);
                 if collected.len() == ITEMS_MAX || bytes > bytes_max {
                     return (collected, false);
                 }
-                collected.push(convert(rule));
+                collected.push(to_rule(rule));
             }
         }
     }
     (collected, true)
 }
 
-/// An RBAC object with the labels and annotations of the default objects.
-fn object(kind: &str, name: &str, aggregate_into: &[&str]) -> Value {
+/// Builds an RBAC object with the labels and annotations that all default roles and bindings have.
+fn default_object(kind: &str, name: &str, aggregate_into: &[&str]) -> Value {
     let mut object = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": kind,
@@ -235,13 +241,13 @@ fn object(kind: &str, name: &str, aggregate_into: &[&str]) -> Value {
         },
     });
     for role in aggregate_into {
-        object["metadata"]["labels"][aggregate_to(role)] = "true".into();
+        object["metadata"]["labels"][aggregation_label(role)] = "true".into();
     }
     object
 }
 
 /// The label that aggregates a ClusterRole into `admin`, `edit` or `view`.
-fn aggregate_to(role: &str) -> String {
+fn aggregation_label(role: &str) -> String {
     format!("rbac.authorization.k8s.io/aggregate-to-{role}")
 }
 
@@ -303,11 +309,12 @@ mod tests {
         world.create(
             "clusterroles.rbac.authorization.k8s.io",
             json!({
-                "metadata": {"name": "frogs", "labels": {aggregate_to("view"): "true"}},
+                "metadata": {"name": "frogs", "labels": {aggregation_label("view"): "true"}},
                 "rules": [frog],
             }),
         );
         world.settle(&[&Roles]);
+        // The booleans say whether `view`, `edit` and `admin` allow the request.
         let table = [
             ("get", "", "pods", [true, true, true]),
             ("get", "", "secrets", [false, true, true]),
@@ -378,6 +385,7 @@ mod tests {
                 json!({"metadata": {"name": name}, "aggregationRule": rule}),
             );
         }
+        // Only eight copies of the 1 MB rule fit into `ALL_AGGREGATED_BYTES_MAX`, so only eight roles are written.
         let keys = names.iter().map(|name| ObjectKey::new("", name));
         assert_eq!(keys.filter(|key| world.reconcile(&Roles, key)).count(), 8);
     }

@@ -1,5 +1,6 @@
-//! [`RootCa`]: maintains a ConfigMap `kube-root-ca.crt` in each namespace. Clients in pods use this ConfigMap to verify
-//! the API's certificate. A cluster without a cluster secret has no certificate authority, and gets no such ConfigMap.
+//! [`RootCa`] maintains a ConfigMap `kube-root-ca.crt` in each namespace. Clients in pods use this ConfigMap to verify
+//! the API's certificate. A cluster without a cluster secret has no certificate authority (CA), and gets no such
+//! ConfigMap.
 //!
 //! A second ConfigMap in `kube-system` lets extension API servers authenticate requests from Kagero's API.
 
@@ -17,19 +18,19 @@ use serde_json::{Value, json};
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, Partial};
 use crate::resource::plan::{ROOT_CA, TOKENS_ANNOTATION};
-use crate::resource::request::FRONT_PROXY;
+use crate::resource::request::FRONT_PROXY_USER;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:root-ca-publisher",
 };
-/// When the cluster secret changes, this namespace gets the new authority first. That write triggers the update of
+/// When the cluster secret changes, this namespace gets the new CA certificate first. That write triggers the update of
 /// all other namespaces.
 const SYSTEM_NAMESPACE: &str = "kube-system";
 /// The ConfigMap that tells extension API servers (the servers behind APIServices) how to authenticate Kagero's API.
 /// Kubernetes' library for extension API servers reads this ConfigMap.
 const EXTENSION_AUTH_CONFIG_MAP: &str = "extension-apiserver-authentication";
-/// How often the authority in the ConfigMap is compared with the authority of the current cluster secret.
+/// How often the CA certificates in the ConfigMap are compared with those of the current cluster secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The controller of the `kube-root-ca.crt` ConfigMaps. Its keys are namespaces.
@@ -37,19 +38,19 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub struct RootCa(Arc<dyn Fn() -> Option<String> + Send + Sync>);
 
 impl RootCa {
-    /// Creates the controller. `authorities` returns the current CA certificates in PEM, if the cluster has any.
-    pub fn new(authorities: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(authorities))
+    /// Creates the controller. `ca_certificates` returns the current CA certificates in PEM, if the cluster has any.
+    pub fn new(ca_certificates: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(ca_certificates))
     }
 
-    /// Whether the cluster has an authority, and therefore issues tokens for pods.
+    /// Whether the cluster has a CA, and therefore issues tokens for pods.
     pub(super) fn exists(&self) -> bool {
         (self.0)().is_some()
     }
 }
 
 impl Default for RootCa {
-    /// For a cluster without a secret.
+    /// The controller for a cluster without a cluster secret.
     fn default() -> Self {
         Self::new(|| None)
     }
@@ -95,7 +96,8 @@ impl Controller for RootCa {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let (Some(authorities), Some(namespace)) = ((self.0)(), cache.get::<Namespace>(key)) else {
+        let (Some(ca_certificates), Some(namespace)) = ((self.0)(), cache.get::<Namespace>(key))
+        else {
             return Ok(outcome);
         };
         if namespace.metadata.deletion_timestamp.is_some() {
@@ -103,16 +105,16 @@ impl Controller for RootCa {
         }
         if key.name == SYSTEM_NAMESPACE {
             enable_tokens(cache, &mut outcome);
-            sync_extension_authentication(cache, &authorities, &mut outcome);
+            sync_extension_authentication(cache, &ca_certificates, &mut outcome);
             outcome.requeue_within(CHECK_INTERVAL);
         }
         let description = "The authority of the API's certificates";
-        let map_key = ObjectKey::new(&*key.name, ROOT_CA);
+        let config_map_key = ObjectKey::new(&*key.name, ROOT_CA);
         ensure_config_map(
             cache,
-            &map_key,
+            &config_map_key,
             description,
-            json!({"ca.crt": authorities}),
+            json!({"ca.crt": ca_certificates}),
             &mut outcome,
         );
         Ok(outcome)
@@ -122,24 +124,24 @@ impl Controller for RootCa {
 /// Creates a ConfigMap with `data`. If the ConfigMap exists with other data, replaces that data.
 fn ensure_config_map(
     cache: &Cache,
-    map_key: &ObjectKey,
+    config_map_key: &ObjectKey,
     description: &str,
     data: Value,
     outcome: &mut Outcome,
 ) {
-    let Some(map) = cache.get::<Partial<ConfigMap>>(map_key) else {
+    let Some(map) = cache.get::<Partial<ConfigMap>>(config_map_key) else {
         let resource = ResourceName::of::<Partial<ConfigMap>>();
         let map = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {
-                "name": map_key.name,
-                "namespace": map_key.namespace,
+                "name": config_map_key.name,
+                "namespace": config_map_key.namespace,
                 "annotations": {"kubernetes.io/description": description},
             },
             "data": data,
         });
-        outcome.write(WRITER.create(resource, &map_key.namespace, map));
+        outcome.write(WRITER.create(resource, &config_map_key.namespace, map));
         return;
     };
     let stored: Value = serde_json::from_slice(map.json()).unwrap_or_default();
@@ -153,24 +155,24 @@ fn ensure_config_map(
             patch[name] = Value::Null;
         }
         let patch = json!({ "data": patch });
-        outcome.write(WRITER.patch::<Partial<ConfigMap>>(map_key, patch));
+        outcome.write(WRITER.patch::<Partial<ConfigMap>>(config_map_key, patch));
     }
 }
 
 /// Writes the ConfigMap for extension API servers. It holds the CA certificate that verifies Kagero's API, and the
 /// names of the headers that identify the user. Also creates a Role that allows reading this ConfigMap.
-fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut Outcome) {
-    let map_key = ObjectKey::new(SYSTEM_NAMESPACE, EXTENSION_AUTH_CONFIG_MAP);
+fn sync_extension_authentication(cache: &Cache, ca_certificates: &str, outcome: &mut Outcome) {
+    let config_map_key = ObjectKey::new(SYSTEM_NAMESPACE, EXTENSION_AUTH_CONFIG_MAP);
     let description = "How API servers behind APIServices recognise users";
     let data = json!({
-        "client-ca-file": authorities,
-        "requestheader-client-ca-file": authorities,
-        "requestheader-allowed-names": json!([FRONT_PROXY]).to_string(),
+        "client-ca-file": ca_certificates,
+        "requestheader-client-ca-file": ca_certificates,
+        "requestheader-allowed-names": json!([FRONT_PROXY_USER]).to_string(),
         "requestheader-username-headers": json!(["X-Remote-User"]).to_string(),
         "requestheader-group-headers": json!(["X-Remote-Group"]).to_string(),
         "requestheader-extra-headers-prefix": json!(["X-Remote-Extra-"]).to_string(),
     });
-    ensure_config_map(cache, &map_key, description, data, outcome);
+    ensure_config_map(cache, &config_map_key, description, data, outcome);
     let role = ObjectKey::new(
         SYSTEM_NAMESPACE,
         format!("{EXTENSION_AUTH_CONFIG_MAP}-reader"),
@@ -195,10 +197,10 @@ fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut
 /// is missing if the cluster was started without a secret.
 fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
     let key = ObjectKey::new("", "kubernetes");
-    let Some(range) = cache.get::<ServiceCIDR>(&key) else {
+    let Some(service_cidr) = cache.get::<ServiceCIDR>(&key) else {
         return;
     };
-    let annotations = range.metadata.annotations.as_ref();
+    let annotations = service_cidr.metadata.annotations.as_ref();
     if annotations.is_none_or(|all| !all.contains_key(TOKENS_ANNOTATION)) {
         let patch = json!({"metadata": {"annotations": {TOKENS_ANNOTATION: "true"}}});
         outcome.write(WRITER.patch::<ServiceCIDR>(&key, patch));
@@ -211,6 +213,7 @@ mod tests {
     use crate::control::Bootstrap;
     use crate::control::world::World;
 
+    /// Each namespace gets the ConfigMap, and the ConfigMap is restored if it is deleted or changed.
     #[test]
     fn root_ca_configmap() {
         let mut world = World::new();
@@ -232,9 +235,12 @@ mod tests {
         world.merge(key, json!({"data": {"ca.crt": "evil", "more": "x"}}));
         world.settle(&[&bootstrap, &root_ca]);
         assert_eq!(world.get(key).unwrap()["data"], wanted);
-        let range = world
+        let service_cidr = world
             .get("servicecidrs.networking.k8s.io//kubernetes")
             .unwrap();
-        assert_eq!(range["metadata"]["annotations"][TOKENS_ANNOTATION], "true");
+        assert_eq!(
+            service_cidr["metadata"]["annotations"][TOKENS_ANNOTATION],
+            "true"
+        );
     }
 }

@@ -23,7 +23,7 @@ use crate::resource::cache::{Cached, split_key};
 use crate::resource::kinds::registry::{Kind, kinds};
 use crate::resource::plan::codec;
 use crate::resource::{
-    Cache, Deletion, ObjectKey, Options, PatchType, PodSecurity, Request, Stamp, Verb, plan,
+    Cache, Deletion, ObjectKey, Options, PatchType, PlanInputs, PodSecurity, Request, Verb, plan,
 };
 use crate::store::{Command, Operation, ProposalId, Store, Transaction, View};
 
@@ -39,6 +39,7 @@ fn keys_at_leader_start(controller: &dyn Controller, cache: &Cache) -> BTreeSet<
     keys
 }
 
+/// A store with its cache, a clock and a seeded random generator.
 pub struct World {
     store: Store,
     pub cache: Cache,
@@ -72,7 +73,8 @@ impl World {
         self.store.view()
     }
 
-    /// Creates an object as a client would; returns its UID.
+    /// Creates an object as a client would, and returns its UID. `prefix` is the kind's part of a store key, such as
+    /// `pods` or `deployments.apps`.
     pub fn create(&mut self, prefix: &str, mut object: Value) -> String {
         let kind = kind_of(prefix);
         object["apiVersion"] = json!(kind.api_version());
@@ -102,11 +104,11 @@ impl World {
         self.submit(&request(prefix, &key.namespace, Some(&key.name), verb));
     }
 
-    /// The stored object of a store key.
+    /// The object at a store key, such as `pods/default/web`, or `nodes//n1` for an object without a namespace.
     pub fn get(&self, key: &str) -> Option<Value> {
         let view = self.store.view();
         view.get(key)
-            .map(|r| serde_json::from_slice(&r.value).unwrap())
+            .map(|record| serde_json::from_slice(&record.value).unwrap())
     }
 
     /// Merges `patch` directly into the stored object, without validation. Use this for changes that only a node or the
@@ -143,19 +145,19 @@ impl World {
         assert!(unreadable.is_empty(), "{unreadable:?}");
     }
 
-    /// Plans and applies a request; it must succeed.
+    /// Plans and applies a request. Panics if the request is refused.
     pub fn submit(&mut self, request: &Request) {
         if let (Verb::Create(event), "events") = (&request.verb, &*request.resource.plural) {
             let text = |name: &str| event[name].as_str().unwrap();
             self.events
                 .push(format!("{} {}", text("reason"), text("message")));
         }
-        let mut stamp = Stamp {
+        let mut inputs = PlanInputs {
             now: self.now,
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
         };
-        let plan = plan(&self.store.view(), request, &mut stamp);
+        let plan = plan(&self.store.view(), request, &mut inputs);
         let plan = plan.unwrap_or_else(|status| panic!("{status}"));
         for transaction in plan.transactions {
             self.apply(transaction.operations);
@@ -163,10 +165,10 @@ impl World {
     }
 
     /// Applies the writes of a reconciliation.
-    pub fn perform(&mut self, outcome: &Outcome) {
+    pub fn apply_outcome(&mut self, outcome: &Outcome) {
         for write in &outcome.writes {
             self.submit(&write.request);
-            write.event.iter().for_each(|r| self.submit(r));
+            write.event.iter().for_each(|event| self.submit(event));
         }
     }
 
@@ -175,7 +177,7 @@ impl World {
         let outcome = controller
             .reconcile(&self.cache, key, self.now, &mut self.entropy)
             .unwrap();
-        self.perform(&outcome);
+        self.apply_outcome(&outcome);
         !outcome.writes.is_empty()
     }
 
@@ -198,13 +200,13 @@ impl World {
         );
     }
 
-    /// Advances the clock by `time`.
-    pub fn pass(&mut self, time: Duration) {
-        self.now = self.now.checked_add(time).unwrap();
+    /// Advances the clock.
+    pub fn advance_clock(&mut self, duration: Duration) {
+        self.now = self.now.checked_add(duration).unwrap();
     }
 
-    /// Names of a cluster-wide kind's objects.
-    pub fn cluster_names<T: Cached>(&self) -> Vec<String> {
+    /// Names of all objects of a cluster-scoped kind.
+    pub fn cluster_scoped_names<T: Cached>(&self) -> Vec<String> {
         let objects = self.cache.list::<T>();
         objects.map(|(key, _)| key.name.clone()).collect()
     }
@@ -235,7 +237,7 @@ impl World {
     }
 
     /// Removes the pods that are being deleted.
-    pub fn end_pods(&mut self) {
+    pub fn remove_terminating_pods(&mut self) {
         for (key, pod) in self.pods() {
             if pod.metadata.deletion_timestamp.is_some() {
                 self.remove(&format!("pods/{}/{}", key.namespace, key.name));
@@ -264,7 +266,10 @@ pub fn template(labels: &Value, image: &str) -> Value {
 }
 
 fn kind_of(prefix: &str) -> &'static Kind {
-    kinds().iter().find(|kind| kind.prefix() == prefix).unwrap()
+    kinds()
+        .iter()
+        .find(|kind| kind.qualified_plural() == prefix)
+        .unwrap()
 }
 
 fn request(prefix: &str, namespace: &str, name: Option<&str>, verb: Verb) -> Request {
@@ -275,7 +280,7 @@ fn request(prefix: &str, namespace: &str, name: Option<&str>, verb: Verb) -> Req
         subresource: None,
         verb,
         options: Options::default(),
-        // `REGISTRAR` is also allowed to record which process a Node belongs to.
+        // Unlike an ordinary client, this user may also set the incarnation annotation of a Node.
         user: REGISTRAR.into(),
         groups: Vec::new(),
     }

@@ -1,8 +1,9 @@
 //! Kagero's decision logic, without any I/O: consensus, the replicated state, Kubernetes' objects, controllers, the
-//! scheduler and the lifecycle of a node's pods. All of it is pure: deterministic functions of (state, input, now).
+//! scheduler and the lifecycle of a node's pods. All this code is deterministic: a result depends only on the state,
+//! the input and the time that the caller passes in.
 //!
-//! The source folders of these modules are directly in `src`, and `kagero` re-exports the modules under the same names.
-//! The modules form a separate crate, so that a change in other code does not recompile them.
+//! The source folders of these modules are directly in `src`, and the main crate `kagero` re-exports the modules under
+//! the same names. The modules form a separate crate, so that a change in other code does not recompile them.
 
 #[path = "../raft/mod.rs"]
 pub mod raft;

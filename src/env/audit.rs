@@ -103,7 +103,8 @@ impl AuditLog {
         if !is_sent {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
-        self.dropped_lines.set(if is_sent { 0 } else { dropped_lines + 1 });
+        self.dropped_lines
+            .set(if is_sent { 0 } else { dropped_lines + 1 });
     }
 }
 
@@ -174,7 +175,10 @@ mod tests {
             log.write_anonymous(json!({}), Duration::ZERO);
         }
         log.write_anonymous(json!({}), ANONYMOUS_PERIOD);
-        let last = written_lines.iter().nth(ANONYMOUS_LINES_MAX as usize).unwrap();
+        let last = written_lines
+            .iter()
+            .nth(ANONYMOUS_LINES_MAX as usize)
+            .unwrap();
         assert_eq!(last, "{\"strangersLeftOut\":7}\n");
     }
 }

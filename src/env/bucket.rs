@@ -20,7 +20,7 @@ use object_store::{
 };
 use url::Url;
 
-use super::objects::{LISTED_MAX, Objects, ObjectsError, Pieces};
+use super::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
 
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: &str = "5s";
@@ -242,11 +242,13 @@ impl Objects for Bucket {
         self.check_mounted("list", folder).await?;
         let objects = self.store.list(Some(&Path::from(folder)));
         let names = objects.map_ok(|object| object.location.to_string());
-        let names: Result<Vec<String>, Error> = names.take(LISTED_MAX + 1).try_collect().await;
+        let names: Result<Vec<String>, Error> =
+            names.take(LISTED_NAMES_MAX + 1).try_collect().await;
         let mut names = names.map_err(|error| self.error("list", folder, &error))?;
-        if names.len() > LISTED_MAX {
-            let reason =
-                format!("there are more than {LISTED_MAX} objects; does another program use it?");
+        if names.len() > LISTED_NAMES_MAX {
+            let reason = format!(
+                "there are more than {LISTED_NAMES_MAX} objects; does another program use it?"
+            );
             return Err(self.error("list", folder, &reason));
         }
         names.sort();
@@ -416,7 +418,10 @@ mod tests {
         let server = Server::start("kept", "me");
         let unauthorized_client = client(&server, "somebody");
         let results = [
-            unauthorized_client.create("a", vec![Bytes::new()]).await.err(),
+            unauthorized_client
+                .create("a", vec![Bytes::new()])
+                .await
+                .err(),
             unauthorized_client.read("a", 9).await.err(),
             unauthorized_client.list("a/").await.err(),
             unauthorized_client.delete("a").await.err(),

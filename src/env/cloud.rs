@@ -23,7 +23,7 @@ use async_trait::async_trait;
 pub use registries::RegistryLogin;
 pub use web::{RequestHandler, Web};
 
-pub use crate::control::machines::{Machine, Power, Started};
+pub use crate::control::machines::{Machine, Power, StartAnswer};
 
 /// The machine tag whose value is the name of the machine's pool. Google calls tags "labels".
 pub const POOL_TAG: &str = "kagero-pool";
@@ -106,7 +106,7 @@ pub trait Cloud {
     /// Starts a stopped machine, or grows the machine's scale set by one. If the scale set was already grown but has
     /// not created the machine, reports the reason. The call may take a minute, because it waits until the cloud knows
     /// whether it has capacity.
-    async fn start(&self, _: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, _: &Machine) -> Result<StartAnswer, CloudError> {
         Err(CloudError("starting machines is not supported".to_owned()))
     }
     /// Stops a machine, so that only its disk costs money. If the machine's scale set would replace a stopped machine,

@@ -1,7 +1,8 @@
 //! [`ConnectionLimiter`]: limits how many unauthenticated connections are served at once.
 //!
-//! A new connection is never refused, because early clients could then lock out all other clients. At the limit, the
-//! limiter finds the address with the most connections, and closes the oldest connection of that address.
+//! A new connection is never refused, because otherwise the clients that connected first could lock out all other
+//! clients. At the limit, the limiter finds the address with the most connections, and closes the oldest connection of
+//! that address.
 //!
 //! This does not help against an attacker who opens every connection from a different address.
 
@@ -16,20 +17,20 @@ use futures::future::{AbortHandle, Abortable};
 /// Limits the unauthenticated connections of one port.
 pub struct ConnectionLimiter(Rc<RefCell<Connections>>);
 
-/// Invariants: `count` is the number of connections in `addresses`, and each address has at least one.
+/// Invariants: `count` is the number of connections in `by_address`, and each address has at least one.
 struct Connections {
     limit: usize,
     count: usize,
-    last_number: u64,
-    /// The connections of each address, by their sequence number.
-    addresses: BTreeMap<IpAddr, BTreeMap<u64, AbortHandle>>,
+    last_id: u64,
+    /// The connections of each address, by id. A newer connection has a higher id.
+    by_address: BTreeMap<IpAddr, BTreeMap<u64, AbortHandle>>,
 }
 
 /// The limiter counts a connection until the connection's guard is dropped.
 pub struct ConnectionGuard {
     connections: Rc<RefCell<Connections>>,
     from: IpAddr,
-    number: u64,
+    id: u64,
 }
 
 impl ConnectionLimiter {
@@ -38,8 +39,8 @@ impl ConnectionLimiter {
         Self(Rc::new(RefCell::new(Connections {
             limit,
             count: 0,
-            last_number: 0,
-            addresses: BTreeMap::new(),
+            last_id: 0,
+            by_address: BTreeMap::new(),
         })))
     }
 
@@ -50,14 +51,14 @@ impl ConnectionLimiter {
             connections.close_one();
         }
         connections.count += 1;
-        connections.last_number += 1;
-        let number = connections.last_number;
-        let abort_handles = connections.addresses.entry(from).or_default();
-        abort_handles.insert(number, abort_handle);
+        connections.last_id += 1;
+        let id = connections.last_id;
+        let abort_handles = connections.by_address.entry(from).or_default();
+        abort_handles.insert(id, abort_handle);
         ConnectionGuard {
             connections: self.0.clone(),
             from,
-            number,
+            id,
         }
     }
 
@@ -77,36 +78,38 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Whether the limit is not reached yet, or some address has more than `per_address` connections.
-    pub fn has_room(&self, per_address: usize) -> bool {
+    /// Whether a new connection can be added while every address keeps up to `kept_per_address` connections. This is
+    /// true below the limit, and also if some address has more connections than that.
+    pub fn has_room(&self, kept_per_address: usize) -> bool {
         let connections = self.0.borrow();
         connections.count < connections.limit
             || connections
-                .addresses
+                .by_address
                 .values()
-                .any(|abort_handles| abort_handles.len() > per_address)
+                .any(|abort_handles| abort_handles.len() > kept_per_address)
     }
 }
 
 impl Connections {
+    /// Closes the oldest connection of the address that has the most connections.
     fn close_one(&mut self) {
-        let oldest = self.addresses.iter().filter_map(|(from, abort_handles)| {
-            let number = *abort_handles.keys().next()?;
-            Some((Reverse(abort_handles.len()), number, *from))
+        let candidates = self.by_address.iter().filter_map(|(from, abort_handles)| {
+            let id = *abort_handles.keys().next()?;
+            Some((Reverse(abort_handles.len()), id, *from))
         });
-        let Some((_, number, from)) = oldest.min() else {
+        let Some((_, id, from)) = candidates.min() else {
             return;
         };
-        if let Some(abort_handle) = self.remove(from, number) {
+        if let Some(abort_handle) = self.remove(from, id) {
             abort_handle.abort();
         }
     }
 
-    fn remove(&mut self, from: IpAddr, number: u64) -> Option<AbortHandle> {
-        let abort_handles = self.addresses.get_mut(&from)?;
-        let abort_handle = abort_handles.remove(&number)?;
+    fn remove(&mut self, from: IpAddr, id: u64) -> Option<AbortHandle> {
+        let abort_handles = self.by_address.get_mut(&from)?;
+        let abort_handle = abort_handles.remove(&id)?;
         if abort_handles.is_empty() {
-            self.addresses.remove(&from);
+            self.by_address.remove(&from);
         }
         self.count -= 1;
         Some(abort_handle)
@@ -115,7 +118,7 @@ impl Connections {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.connections.borrow_mut().remove(self.from, self.number);
+        self.connections.borrow_mut().remove(self.from, self.id);
     }
 }
 
@@ -128,14 +131,15 @@ mod tests {
     #[tokio::test]
     async fn the_address_with_the_most_connections_loses_its_oldest() {
         let limiter = ConnectionLimiter::new(3);
-        let [modest, greedy, late] = [1_u8, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
+        let [with_one, with_two, newcomer] =
+            [1_u8, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
         let [first, second, third, fourth] =
-            [modest, greedy, greedy, late].map(|from| limiter.admit(from, ready(())));
+            [with_one, with_two, with_two, newcomer].map(|from| limiter.admit(from, ready(())));
         assert!(limiter.has_room(0) && !limiter.has_room(1));
         assert_eq!(second.await, None);
-        for kept in [first, third, fourth] {
-            assert_eq!(kept.await, Some(()));
+        for connection in [first, third, fourth] {
+            assert_eq!(connection.await, Some(()));
         }
-        assert!(limiter.0.borrow().addresses.is_empty());
+        assert!(limiter.0.borrow().by_address.is_empty());
     }
 }

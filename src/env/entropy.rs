@@ -1,5 +1,5 @@
 //! Random numbers. Each node has one generator. In production, the operating system provides its seed. In the
-//! simulator, its seed comes from the seed of the simulation run.
+//! simulator, the seed is derived from the seed of the simulation run.
 
 use std::cell::RefCell;
 use std::rc::Rc;

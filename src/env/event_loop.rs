@@ -14,7 +14,7 @@ use super::timers;
 /// The time between two measurements. Measuring more often would wake an idle node too much.
 ///
 /// A computation that is long enough to cause a Raft election is always detected, but the measured lag may be too low
-/// by up to one interval. A shorter computation is detected only if a measurement falls into it.
+/// by up to one interval. A shorter computation is detected only if it is running when a measurement is due.
 const INTERVAL: Duration = timers::GRID;
 /// The upper bounds of the histogram's buckets, in seconds. A lag of a few tenths of a second causes a Raft election.
 const BUCKETS: [f64; 11] = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
@@ -58,8 +58,8 @@ mod tests {
         tokio::task::yield_now().await;
         thread::sleep(2 * INTERVAL);
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let family = registry.gather().remove(0);
-        let lag = family.get_metric()[0].get_histogram();
+        let metric_family = registry.gather().remove(0);
+        let lag = metric_family.get_metric()[0].get_histogram();
         assert!(lag.get_sample_sum() >= INTERVAL.as_secs_f64(), "{lag:?}");
     }
 }

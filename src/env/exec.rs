@@ -47,9 +47,9 @@ pub struct AttachSpec {
 /// The size of a terminal, in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TerminalSize {
-    /// Its height.
+    /// The height.
     pub rows: u16,
-    /// Its width.
+    /// The width.
     pub columns: u16,
 }
 
@@ -77,10 +77,10 @@ pub enum ExecOutput {
     Ended(Result<i32, ExecError>),
 }
 
-/// Why a command does not run in a container.
+/// Why running a command, attaching or connecting to a port has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ExecError {
-    /// There is no such container, or it does not run.
+    /// The container does not exist or is not running.
     #[error("container {0} does not run")]
     NotRunning(String),
     /// The command cannot be executed. Docker reports that by the exit codes 126 and 127 instead.
@@ -128,7 +128,7 @@ impl CommandIo {
         self.copy_until(Some(exit))
     }
 
-    /// Copies in both directions until the outputs end or the client leaves.
+    /// Copies data in both directions until stdout and stderr reach EOF, or the client disconnects.
     pub(super) fn connect_until_eof(self) -> Exec {
         self.copy_until(None::<std::future::Ready<_>>)
     }
@@ -138,30 +138,30 @@ impl CommandIo {
         exit: Option<impl Future<Output = Result<i32, ExecError>> + 'static>,
     ) -> Exec {
         let (sender, output) = mpsc::channel(EXEC_PIECES_MAX);
-        let (end_sender, end_receiver) = watch::channel(false);
+        let (exited_sender, exited_receiver) = watch::channel(false);
         let stdout = forward_output(
             self.stdout,
             ExecOutput::Stdout,
             sender.clone(),
-            end_receiver.clone(),
+            exited_receiver.clone(),
         );
         let stderr = forward_output(
             self.stderr,
             ExecOutput::Stderr,
             sender.clone(),
-            end_receiver,
+            exited_receiver,
         );
         actix_rt::spawn(async move {
             let run = async {
-                let end = async {
+                let wait_for_exit = async {
                     let Some(exit) = exit else { return Ok(0) };
-                    let exit = exit.await;
-                    end_sender.send_replace(true);
-                    exit
+                    let exit_code = exit.await;
+                    exited_sender.send_replace(true);
+                    exit_code
                 };
-                let ((), (), exit) = tokio::join!(stdout, stderr, end);
-                // An error means that the client has left.
-                let _ = sender.send(ExecOutput::Ended(exit)).await;
+                let ((), (), exit_code) = tokio::join!(stdout, stderr, wait_for_exit);
+                // An error means that the client has disconnected.
+                let _ = sender.send(ExecOutput::Ended(exit_code)).await;
             };
             tokio::select! {
                 biased;
@@ -198,7 +198,7 @@ pub(super) fn forward_stdin(mut stdin: impl AsyncWrite + Unpin + 'static) -> mps
     sender
 }
 
-/// Sets a terminal's size whenever the client changes it. The initial size is set before the client gets the command.
+/// Sets a terminal's size whenever the client changes it. The initial size must already be set.
 pub(super) fn forward_resizes(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
     actix_rt::spawn(async move {
@@ -214,7 +214,7 @@ pub(super) fn forward_resizes(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sende
 /// for [`OUTPUT_IDLE_TIMEOUT`].
 async fn forward_output(
     output: Option<Box<dyn AsyncRead + Unpin>>,
-    to_output: fn(Bytes) -> ExecOutput,
+    to_event: fn(Bytes) -> ExecOutput,
     sender: mpsc::Sender<ExecOutput>,
     mut has_exited: watch::Receiver<bool>,
 ) {
@@ -233,10 +233,10 @@ async fn forward_output(
             read = limited.read_buf(&mut buffer) => read,
             () = idle_timeout => return,
         };
-        // A terminal signals its end with a read error.
+        // A read error counts as EOF, because a terminal reports its end as an error.
         if !matches!(read, Ok(1..))
             || sender
-                .send(to_output(buffer.split().freeze()))
+                .send(to_event(buffer.split().freeze()))
                 .await
                 .is_err()
         {

@@ -5,7 +5,8 @@
 //! heartbeat. Length `u32::MAX` is a "farewell": the last frame of a connection that is closed on purpose. If a stream
 //! ends without a farewell, the connection counts as lost.
 //!
-//! This module does not reconnect or encrypt. The caller reconnects (see [`Backoff`]), and the stream encrypts.
+//! This module does not reconnect or encrypt. Reconnecting is the caller's job (see [`Backoff`]). Encryption is the job
+//! of the underlying stream.
 
 mod backoff;
 mod budget;
@@ -39,7 +40,7 @@ pub const FRAME_BYTES_MAX: usize = 8 << 20;
 /// A heartbeat is sent after this long without a message.
 pub const HEARTBEAT_MS: u64 = 1_000;
 
-/// A peer that sends nothing for this long counts as dead: three heartbeats are lost, and the fourth is late.
+/// A peer that sends nothing for this long counts as dead. That is the time of four heartbeats.
 pub const SILENCE_MS_MAX: u64 = 4_000;
 
 /// The size of a frame's header in bytes.
@@ -49,10 +50,10 @@ const HEADER_BYTES: usize = size_of::<u32>();
 const REASON_CHARS_MAX: usize = 200;
 
 /// The header of a heartbeat, which has no content.
-const HEARTBEAT: u32 = 0;
+const HEARTBEAT_HEADER: u32 = 0;
 
 /// The header of a farewell, the last frame of a connection that is closed in an orderly way.
-const FAREWELL: u32 = u32::MAX;
+const FAREWELL_HEADER: u32 = u32::MAX;
 
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,9 +76,9 @@ impl Default for Timeouts {
 /// Why a connection failed to open, or ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectionError {
-    /// The connection was refused, reset, or ended without a farewell: the machine answers, but the process is gone.
-    /// This is a hint for Raft (`raft::Input::Unreachable`), not a proof: a proxy or firewall can cause the same
-    /// errors.
+    /// The connection was refused, reset, or ended without a farewell. The peer's machine answers, so probably only the
+    /// peer's process is gone. This is a hint for Raft (`raft::Input::Unreachable`), not a proof: a proxy or firewall
+    /// can cause the same errors.
     #[error("the peer closed the connection or is not running ({0})")]
     Gone(io::ErrorKind),
     /// Nothing arrived for this long. The peer may be dead, unreachable or overloaded.
@@ -93,16 +94,16 @@ pub enum ConnectionError {
     },
     /// The peer uses another protocol, or another version of this protocol.
     #[error("the peer does not speak this protocol")]
-    Foreign,
+    WrongProtocol,
     /// The node's [`Budget`] for partly received messages is used up, and this peer uses more than its share.
     #[error("the peer has too many bytes of unfinished messages")]
-    Crowded,
+    OverBudget,
     /// A frame could not be decoded as the expected message.
     #[error("cannot decode a message: {0}")]
-    Unreadable(String),
+    Decode(String),
     /// A message could not be encoded as MessagePack.
     #[error("cannot encode a message: {0}")]
-    Unwritable(String),
+    Encode(String),
     /// Any other error: no route, unknown name, no more sockets.
     #[error("the connection failed: {0}")]
     Io(String),
@@ -118,7 +119,7 @@ impl ConnectionError {
     pub fn is_protocol_error(&self) -> bool {
         matches!(
             self,
-            Self::TooLarge { .. } | Self::Foreign | Self::Crowded | Self::Unreadable(_)
+            Self::TooLarge { .. } | Self::WrongProtocol | Self::OverBudget | Self::Decode(_)
         )
     }
 }
@@ -139,12 +140,12 @@ impl From<io::Error> for ConnectionError {
     }
 }
 
-/// Decodes a message, if it is within the limits of `shape.rs`.
+/// Decodes a message, unless it is nested too deeply or has too many values (see `shape.rs`).
 fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, ConnectionError> {
-    shape::check(message).map_err(|reason| ConnectionError::Unreadable(reason.to_string()))?;
+    shape::check(message).map_err(|reason| ConnectionError::Decode(reason.to_string()))?;
     rmp_serde::from_slice(message).map_err(|error| {
         let reason = error.to_string().chars().take(REASON_CHARS_MAX).collect();
-        ConnectionError::Unreadable(reason)
+        ConnectionError::Decode(reason)
     })
 }
 
@@ -160,7 +161,7 @@ pub fn open_with_budget<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>,
     let timeouts = Timeouts::default();
     let (read, write) = tokio::io::split(stream);
     let shared = outbox::Shared::new();
-    tokio::task::spawn_local(outbox::write(write, shared.clone(), timeouts));
-    let inbox = Inbox::new(read, shared.clone(), timeouts, budget.share());
+    tokio::task::spawn_local(outbox::run_writer(write, shared.clone(), timeouts));
+    let inbox = Inbox::new(read, shared.clone(), timeouts, budget.add_connection());
     (Outbox::new(shared), inbox)
 }

@@ -21,10 +21,10 @@ const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
 pub struct GatewayListener {
     primary: Box<dyn Listener>,
     network: Rc<dyn Network>,
-    /// Reports changes of the gateway. `None` once the container runtime has shut down.
+    /// Reports changes of the gateway. Set to `None` once the container runtime has dropped the sender.
     gateway: Option<watch::Receiver<Option<Gateway>>>,
     port: u16,
-    /// None while there is no gateway.
+    /// The listener at the gateway; `None` while there is no gateway, or if binding has failed.
     pod_listener: Option<Box<dyn Listener>>,
     /// Whether the gateway has changed since `pod_listener` was bound.
     should_rebind: bool,
@@ -88,7 +88,7 @@ impl Listener for GatewayListener {
                     None => std::future::pending().await,
                 }
             };
-            let changed = async {
+            let gateway_change = async {
                 match gateway {
                     Some(gateway) => gateway.changed().await.is_ok(),
                     None => std::future::pending().await,
@@ -97,7 +97,7 @@ impl Listener for GatewayListener {
             tokio::select! {
                 accepted = primary.accept() => return accepted,
                 accepted = pod_connection => return accepted,
-                is_runtime_alive = changed => {
+                is_runtime_alive = gateway_change => {
                     self.should_rebind = true;
                     if !is_runtime_alive {
                         self.gateway = None;
@@ -121,15 +121,16 @@ mod tests {
         let network: Rc<dyn Network> = Rc::new(Tcp);
         let primary = network.listen("127.0.0.1:0").await.unwrap();
         let port = primary.local_addr().unwrap().port();
-        let gateways = watch::Sender::new(None);
+        let gateway_sender = watch::Sender::new(None);
         let mut listener =
-            GatewayListener::new(primary, network.clone(), gateways.subscribe()).unwrap();
+            GatewayListener::new(primary, network.clone(), gateway_sender.subscribe()).unwrap();
+        // 127.0.0.1 is the primary address. The other addresses become the gateway, one after the other.
         for last_octet in [1, 2, 3, 2] {
             let address = Ipv4Addr::new(127, 0, 0, last_octet);
             if last_octet > 1 {
-                gateways.send_replace(Some(Gateway {
+                gateway_sender.send_replace(Some(Gateway {
                     address: address.into(),
-                    second: None,
+                    second_address: None,
                     mtu: 1_500,
                 }));
             }

@@ -4,7 +4,8 @@
 use super::runtime::StartError;
 use crate::agent::ContainerSpec;
 
-/// Whether the image's user must be known before this container can start.
+/// Whether the image's user must be known before this container can start. That is so if the pod forbids root, or if it
+/// sets only a group (`:GROUP`).
 pub(super) fn is_needed(spec: &ContainerSpec) -> bool {
     spec.non_root
         || spec
@@ -27,7 +28,7 @@ pub(super) fn user(
 
 fn combine(
     pod_setting: Option<&str>,
-    non_root: bool,
+    must_be_non_root: bool,
     image_setting: &str,
 ) -> Result<Option<String>, StartError> {
     let pod_setting = pod_setting.unwrap_or_default();
@@ -37,7 +38,7 @@ fn combine(
         .into_iter()
         .find(|user| !user.is_empty());
     let user = configured_user.unwrap_or("0");
-    if non_root {
+    if must_be_non_root {
         // The messages are the same as the kubelet's.
         let reason = match user.parse::<u32>() {
             Ok(0) => Some("image will run as root".to_owned()),
@@ -81,9 +82,9 @@ mod tests {
         };
         assert_eq!(refusal(None, "5"), None);
         assert_eq!(refusal(Some("5"), ""), None);
-        let root = "container has runAsNonRoot and image will run as root";
-        assert_eq!(refusal(None, "").as_deref(), Some(root));
-        assert_eq!(refusal(Some(":8"), "0:0").as_deref(), Some(root));
+        let root_error = "container has runAsNonRoot and image will run as root";
+        assert_eq!(refusal(None, "").as_deref(), Some(root_error));
+        assert_eq!(refusal(Some(":8"), "0:0").as_deref(), Some(root_error));
         let message = refusal(None, "web").unwrap();
         assert!(message.contains("non-numeric user (web)"), "{message}");
     }

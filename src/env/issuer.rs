@@ -23,10 +23,10 @@ const KEYS_TTL: Duration = Duration::from_secs(3_600);
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The timeout for one request to the issuer. The API client that sent the token waits during this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest answer that is read. Large issuers have some 20 KiB of keys.
+/// The maximum size of a response. The keys of a large issuer take about 20 KiB.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// An issuer's discovery document (OpenID Connect Discovery 1.0, 4).
+/// An issuer's discovery document (OpenID Connect Discovery 1.0, section 4).
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
@@ -38,7 +38,8 @@ pub struct Issuer {
     server: Server,
     clock: Rc<dyn Clock>,
     cache: RefCell<KeyCache>,
-    /// One request starts the fetch, and other requests that need the keys wait for it.
+    /// The fetch in progress. The first API request that needs the keys starts the fetch, and other requests wait for
+    /// it.
     fetch_task: Mutex<Option<FetchTask>>,
 }
 
@@ -61,7 +62,7 @@ struct KeyCache {
     /// The time of the last attempt.
     attempted_at: Option<Duration>,
     /// The error of the last attempt, if it failed.
-    problem: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Issuer {
@@ -69,9 +70,9 @@ impl Issuer {
     /// machine's trust store is used.
     ///
     /// # Errors
-    /// If the authorities cannot be read.
+    /// Fails if the authorities cannot be parsed.
     pub fn new(url: &str, authorities: &[u8], clock: Rc<dyn Clock>) -> Result<Self, String> {
-        // An error means that the same provider was already installed.
+        // An error means that the same TLS provider was already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client = Client::builder()
             .https_only(true)
@@ -100,7 +101,7 @@ impl Issuer {
     pub async fn claims(&self, token: &str) -> Result<Vec<u8>, String> {
         let cached_claims = self.cache.borrow().keys.claims(token);
         match cached_claims {
-            Ok(claims) if self.is_fresh() => return Ok(claims),
+            Ok(claims) if self.are_keys_fresh() => return Ok(claims),
             Err(error) if !matches!(error, VerifyError::UnknownKey(_)) => {
                 return Err(error.to_string());
             }
@@ -122,9 +123,12 @@ impl Issuer {
         cache
             .keys
             .claims(token)
-            .map_err(|error| match &cache.problem {
-                Some(problem) => {
-                    format!("the keys of {} cannot be read: {problem}", self.server.url)
+            .map_err(|error| match &cache.last_error {
+                Some(last_error) => {
+                    format!(
+                        "the keys of {} cannot be read: {last_error}",
+                        self.server.url
+                    )
                 }
                 None => error.to_string(),
             })
@@ -140,19 +144,21 @@ impl Issuer {
         let mut cache = self.cache.borrow_mut();
         let attempted_at = cache.attempted_at;
         match fetched {
-            Ok(keys) => (cache.keys, cache.fetched_at, cache.problem) = (keys, attempted_at, None),
-            Err(problem) => {
+            Ok(keys) => {
+                (cache.keys, cache.fetched_at, cache.last_error) = (keys, attempted_at, None)
+            }
+            Err(last_error) => {
                 tracing::warn!(
                     issuer = self.server.url,
-                    problem,
+                    problem = last_error,
                     "cannot read the keys for logins"
                 );
-                cache.problem = Some(problem);
+                cache.last_error = Some(last_error);
             }
         }
     }
 
-    fn is_fresh(&self) -> bool {
+    fn are_keys_fresh(&self) -> bool {
         let fetched_at = self.cache.borrow().fetched_at;
         fetched_at.is_some_and(|fetched_at| self.clock.now().saturating_sub(fetched_at) < KEYS_TTL)
     }
@@ -176,7 +182,7 @@ impl Server {
 
     async fn get(&self, url: &str) -> Result<Vec<u8>, String> {
         let describe_error = |error: reqwest::Error| {
-            // The cause says more than the error itself.
+            // The error's source has a more specific message than the error itself.
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             cause.unwrap_or_else(|| error.to_string())
         };

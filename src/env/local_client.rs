@@ -20,22 +20,22 @@ pub enum LocalClient {
 
 impl LocalClient {
     /// Identifies the client of the connection from `from` to `to`.
-    pub async fn of(from: SocketAddr, to: SocketAddr) -> Self {
+    pub async fn identify(from: SocketAddr, to: SocketAddr) -> Self {
         run_blocking(move || Self::find(from, to))
             .await
             .unwrap_or(Self::Stranger)
     }
 
     fn find(from: SocketAddr, to: SocketAddr) -> Option<Self> {
-        // Read this process's file descriptors before the socket table. A socket that is still in the table afterwards
-        // cannot have been closed before the descriptors were read.
+        // Read this process's file descriptors before the socket table. In the opposite order, this process could close
+        // its own socket in between, and would then be mistaken for `Owner`.
         let own_files: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
         let canonical = |address: SocketAddr| (address.ip().to_canonical(), address.port());
         // If a table changes while it is read, a socket may be skipped. So each table is read up to three times.
         let tables = [procfs::net::tcp, procfs::net::tcp6].repeat(3);
         let mut sockets = tables
             .into_iter()
-            .flat_map(|read| read().unwrap_or_default());
+            .flat_map(|read_table| read_table().unwrap_or_default());
         // Skip closed sockets (inode 0), because the kernel lists them as owned by root.
         let socket = sockets.find(|socket| {
             socket.inode != 0
@@ -65,14 +65,14 @@ mod tests {
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let to = listener.local_addr().unwrap();
         let client = Tcp.connect(&to.to_string()).await.unwrap();
-        let (_open, from) = listener.accept().await.unwrap();
+        let (_server_end, from) = listener.accept().await.unwrap();
         assert_eq!(
-            LocalClient::of(from.address, to).await,
+            LocalClient::identify(from.address, to).await,
             LocalClient::ThisProcess
         );
         drop(client);
         assert_eq!(
-            LocalClient::of(from.address, to).await,
+            LocalClient::identify(from.address, to).await,
             LocalClient::Stranger
         );
     }

@@ -22,7 +22,7 @@ use super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 
 /// How often a followed log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Bytes read at once.
+/// The maximum number of bytes that are read at once.
 const PIECE_BYTES: usize = 64 << 10;
 /// The longest entry in bytes. Docker splits lines after 16 KiB, and JSON escaping can turn each byte into six bytes.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
@@ -84,7 +84,7 @@ impl Format {
 /// A log that is being read.
 pub(super) struct Reader {
     format: Format,
-    /// The current file. The previous one has the suffix `.1`.
+    /// The path of the current log file. After a rotation, the previous file has this path with the suffix `.1`.
     path: PathBuf,
     /// The files to read, the oldest first. The last file was the current log file at the time when it was opened.
     files: VecDeque<File>,
@@ -92,6 +92,7 @@ pub(super) struct Reader {
     unparsed: Vec<u8>,
     /// The offset in the last file at which reading stops; `None` if the log is followed.
     end: Option<u64>,
+    /// Whether each line is prefixed with its time.
     timestamps: bool,
     since: Option<Timestamp>,
     at_line_start: bool,
@@ -149,13 +150,13 @@ impl Reader {
         }
     }
 
-    /// The text of the complete entries in `unparsed`.
+    /// Removes the complete entries from `unparsed`, and returns their text.
     fn take_complete_entries(&mut self) -> Vec<u8> {
         let mut text = Vec::new();
         let complete_bytes = self.unparsed.iter().rposition(|byte| *byte == b'\n');
         let complete_bytes = complete_bytes.map_or(0, |at| at + 1);
         for line in self.unparsed[..complete_bytes].split_inclusive(|byte| *byte == b'\n') {
-            // Skip damaged entries, as the engine does.
+            // Skip damaged entries, as Docker does.
             let Some(entry) = self.format.parse(line) else {
                 continue;
             };
@@ -199,7 +200,8 @@ impl Reader {
     }
 }
 
-/// Opens the files of a log, the oldest first. Retries if the log is rotated meanwhile, so that the files fit together.
+/// Opens the files of a log, the oldest first. Retries if the log is rotated meanwhile, so that no file is missed or
+/// opened twice.
 fn open_all(path: &PathBuf) -> io::Result<VecDeque<File>> {
     let mut rotated_path = path.clone().into_os_string();
     rotated_path.push(".1");
@@ -220,7 +222,7 @@ fn open_all(path: &PathBuf) -> io::Result<VecDeque<File>> {
 /// Positions `files` at the start of the last `lines` lines. Drops the files that end before that position.
 fn seek_tail(format: Format, files: &mut VecDeque<File>, lines: u64) -> io::Result<()> {
     // For each of the last lines: the index of its file, and its position in that file.
-    let mut starts = VecDeque::new();
+    let mut line_starts = VecDeque::new();
     let mut at_line_start = true;
     for (index, file) in files.iter_mut().enumerate() {
         let mut offset = 0;
@@ -228,9 +230,9 @@ fn seek_tail(format: Format, files: &mut VecDeque<File>, lines: u64) -> io::Resu
         let mut line = Vec::new();
         while read_entry(&mut reader, &mut line)? {
             if at_line_start {
-                starts.push_back((index, offset));
-                if starts.len() as u64 > lines {
-                    starts.pop_front();
+                line_starts.push_back((index, offset));
+                if line_starts.len() as u64 > lines {
+                    line_starts.pop_front();
                 }
             }
             offset += line.len() as u64;
@@ -240,7 +242,7 @@ fn seek_tail(format: Format, files: &mut VecDeque<File>, lines: u64) -> io::Resu
     }
     let last = files.len() - 1;
     let end = files[last].metadata()?.len();
-    let (index, offset) = starts.front().copied().unwrap_or((last, end));
+    let (index, offset) = line_starts.front().copied().unwrap_or((last, end));
     files.drain(..index);
     for (index, file) in files.iter_mut().enumerate() {
         let start = if index == 0 { offset } else { 0 };
@@ -256,16 +258,19 @@ fn read_entry(file: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
     Ok(line.ends_with(b"\n") || line.len() == ENTRY_BYTES_MAX)
 }
 
-/// Streams a log. If the reader follows the log, new lines are sent until the future `ended` completes.
-pub(super) fn stream(mut reader: Reader, ended: impl Future<Output = ()> + 'static) -> LogPieces {
+/// Streams a log. If the reader follows the log, new lines are sent until `container_exit` completes.
+pub(super) fn stream(
+    mut reader: Reader,
+    container_exit: impl Future<Output = ()> + 'static,
+) -> LogPieces {
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
     actix_rt::spawn(async move {
-        let mut ended = std::pin::pin!(ended);
+        let mut container_exit = std::pin::pin!(container_exit);
         let mut expects_more = reader.is_following();
         loop {
             let piece = match reader.next() {
                 Ok(Some(piece)) if piece.is_empty() => {
-                    // Up to 20 MB may be skipped, so let other tasks run in between.
+                    // The query may filter out a whole log (up to 20 MB), so let other tasks run in between.
                     tokio::task::yield_now().await;
                     continue;
                 }
@@ -276,7 +281,7 @@ pub(super) fn stream(mut reader: Reader, ended: impl Future<Output = ()> + 'stat
                         biased;
                         () = sender.closed() => return,
                         // The container has exited, so its output is complete. Read the rest, then stop.
-                        () = &mut ended => expects_more = false,
+                        () = &mut container_exit => expects_more = false,
                         () = tokio::time::sleep(POLL_INTERVAL) => {}
                     }
                     continue;
@@ -302,7 +307,7 @@ mod tests {
 
     use super::*;
 
-    fn write(path: &PathBuf, text: &str) {
+    fn append_entry(path: &PathBuf, text: &str) {
         let time = "2026-01-02T03:04:05.5Z";
         let entry = serde_json::json!({"log": text, "stream": "stdout", "time": time});
         let mut file = fs::OpenOptions::new()
@@ -338,9 +343,9 @@ mod tests {
     fn a_follower_misses_nothing_when_files_are_rotated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
-        write(&path, "1\n");
+        append_entry(&path, "1\n");
         rotate(&path);
-        write(&path, "2\n");
+        append_entry(&path, "2\n");
         let query = LogQuery {
             follow: true,
             ..LogQuery::default()
@@ -348,15 +353,15 @@ mod tests {
         let mut follower = Reader::open(Format::Json, path.clone(), &query).unwrap();
         assert_eq!(read_to_end(&mut follower), "1\n2\n");
         // Written after the last read, and before the rotation.
-        write(&path, "3\n");
+        append_entry(&path, "3\n");
         rotate(&path);
-        write(&path, "4\n");
+        append_entry(&path, "4\n");
         assert_eq!(read_to_end(&mut follower), "3\n4\n");
         assert_eq!(read_to_end(&mut follower), "");
         rotate(&path);
-        write(&path, "5\n");
+        append_entry(&path, "5\n");
         rotate(&path);
-        write(&path, "6\n");
+        append_entry(&path, "6\n");
         assert_eq!(read_to_end(&mut follower), "5\n6\n");
     }
 
@@ -364,11 +369,11 @@ mod tests {
     fn tail_counts_lines_that_span_files_and_entries() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
-        write(&path, "a\n");
-        write(&path, "long ");
+        append_entry(&path, "a\n");
+        append_entry(&path, "long ");
         rotate(&path);
-        write(&path, "line\n");
-        write(&path, "z\n");
+        append_entry(&path, "line\n");
+        append_entry(&path, "z\n");
         for (lines, expected) in [
             (0, ""),
             (1, "z\n"),
@@ -384,8 +389,8 @@ mod tests {
     fn timestamps_prefix_lines_but_not_continuations() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
-        write(&path, "a ");
-        write(&path, "b\n");
+        append_entry(&path, "a ");
+        append_entry(&path, "b\n");
         // A damaged entry, and one that is not complete yet.
         fs::OpenOptions::new()
             .append(true)
@@ -420,12 +425,12 @@ mod tests {
             read_to_end(&mut Reader::open(Format::Cri, path.clone(), &query).unwrap())
         };
         assert_eq!(read(LogQuery::default()), "a b c\n\n\u{ff}\n");
-        let last = LogQuery {
+        let last_two_lines = LogQuery {
             tail_lines: Some(2),
             timestamps: true,
             ..LogQuery::default()
         };
         let stamp = "2026-01-02T03:04:06.000000000Z ";
-        assert_eq!(read(last), format!("{stamp}\n{stamp}\u{ff}\n"));
+        assert_eq!(read(last_two_lines), format!("{stamp}\n{stamp}\u{ff}\n"));
     }
 }

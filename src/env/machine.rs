@@ -1,6 +1,6 @@
 //! Exports metrics of the machine and of this process, read from /proc. The simulator exports none.
 //!
-//! No metric is sampled or cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
+//! No metric is cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
 //! here.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::agent::{Resource as NodeResource, Supply, Usage};
 
 /// What a node can find out about the machine that it runs on.
 pub trait Machine {
-    /// Adds the machine's metrics to a node's registry. Fails if it already has them.
+    /// Adds the machine's metrics to a node's registry. Fails if the registry already has them.
     fn register(&self, registry: &Registry) -> Result<(), prometheus::Error>;
 
     /// Resident memory of this process in bytes; `None` if it is unknown.
@@ -46,7 +46,7 @@ pub trait Machine {
 
     /// Starts to measure the event loop lag of the calling thread: how long its tasks wait before they run. Fails if
     /// the registry already has this metric.
-    fn measure_thread(&self, registry: &Registry) -> Result<(), prometheus::Error>;
+    fn measure_event_loop_lag(&self, registry: &Registry) -> Result<(), prometheus::Error>;
 }
 
 /// Whether the kernel has at least this version.
@@ -54,8 +54,8 @@ pub fn kernel_at_least(major: u32, minor: u32) -> bool {
     let system = rustix::system::uname();
     let release = system.release().to_string_lossy().into_owned();
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
-    let mut number = || numbers.next().and_then(Result::ok).unwrap_or(0);
-    (number(), number()) >= (major, minor)
+    let mut next_number = || numbers.next().and_then(Result::ok).unwrap_or(0);
+    (next_number(), next_number()) >= (major, minor)
 }
 
 /// This Linux machine and this process, read from /proc.
@@ -64,7 +64,7 @@ pub struct ThisMachine;
 
 impl Machine for ThisMachine {
     fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
-        for source in SOURCES {
+        for source in METRIC_SOURCES {
             registry.register(Box::new(SourceCollector::new(source)?))?;
         }
         Ok(())
@@ -75,7 +75,7 @@ impl Machine for ThisMachine {
     }
 
     fn usage(&self) -> Option<Usage> {
-        let busy = seconds(busy_ticks(&KernelStats::current().ok()?.total));
+        let busy = ticks_to_seconds(busy_ticks(&KernelStats::current().ok()?.total));
         let memory = Meminfo::current().ok()?;
         Some(Usage {
             cpu_nanos: (busy * 1e9) as u64,
@@ -92,6 +92,7 @@ impl Machine for ThisMachine {
         });
         let pids = || {
             let capacity = pids_max()?;
+            // `max` is the number of processes and threads that currently exist.
             let used = u64::from(LoadAverage::current().ok()?.max);
             let available = u64::saturating_sub(capacity, used);
             Some(Supply {
@@ -100,17 +101,17 @@ impl Machine for ThisMachine {
             })
         };
         let all = [(NodeResource::Memory, memory), (NodeResource::Pids, pids())];
-        let known = all
+        let readable = all
             .into_iter()
             .filter_map(|(resource, supply)| Some((resource, supply?)));
-        known.collect()
+        readable.collect()
     }
 
     fn open_files_max(&self) -> Option<u64> {
         getrlimit(Resource::Nofile).current
     }
 
-    fn measure_thread(&self, registry: &Registry) -> Result<(), prometheus::Error> {
+    fn measure_event_loop_lag(&self, registry: &Registry) -> Result<(), prometheus::Error> {
         event_loop::measure(registry)
     }
 }
@@ -124,7 +125,7 @@ impl Machine for NoMachine {
         Ok(())
     }
 
-    fn measure_thread(&self, _: &Registry) -> Result<(), prometheus::Error> {
+    fn measure_event_loop_lag(&self, _: &Registry) -> Result<(), prometheus::Error> {
         Ok(())
     }
 }
@@ -161,7 +162,7 @@ fn kernel_setting(name: &str) -> Option<u64> {
 
 /// A metric family, and the function that reads it.
 #[derive(Clone, Copy)]
-struct Source {
+struct MetricSource {
     name: &'static str,
     help: &'static str,
     kind: MetricType,
@@ -175,36 +176,36 @@ type Sample = (&'static str, f64);
 
 /// The `process_` metrics have the names and meanings that all Prometheus clients use
 /// (<https://prometheus.io/docs/instrumenting/writing_clientlibs/#process-metrics>).
-const SOURCES: [Source; 7] = [
-    Source {
+const METRIC_SOURCES: [MetricSource; 7] = [
+    MetricSource {
         name: "process_cpu_seconds_total",
         help: "User and system CPU time this process has used, in seconds",
         kind: MetricType::COUNTER,
         label: None,
         read: process_cpu,
     },
-    Source {
+    MetricSource {
         name: "process_resident_memory_bytes",
         help: "Resident memory of this process",
         kind: MetricType::GAUGE,
         label: None,
         read: || Ok(vec![("", resident_bytes(&Process::myself()?)? as f64)]),
     },
-    Source {
+    MetricSource {
         name: "process_open_fds",
         help: "Open file descriptors of this process",
         kind: MetricType::GAUGE,
         label: None,
         read: || Ok(vec![("", Process::myself()?.fd_count()? as f64)]),
     },
-    Source {
+    MetricSource {
         name: "process_start_time_seconds",
         help: "When this process started, in seconds since the Unix epoch",
         kind: MetricType::GAUGE,
         label: None,
         read: process_start,
     },
-    Source {
+    MetricSource {
         name: "kagero_disk_written_bytes_total",
         help: "Bytes this process made the kernel write towards a disk (write_bytes of /proc/self/io: pages dirtied in \
                files of a real file system; not tmpfs, pipes or sockets, and not what containers write)",
@@ -212,7 +213,7 @@ const SOURCES: [Source; 7] = [
         label: None,
         read: || Ok(vec![("", disk_written_bytes(&Process::myself()?)? as f64)]),
     },
-    Source {
+    MetricSource {
         name: "kagero_node_cpu_seconds_total",
         help: "CPU time that the machine was busy, in seconds, summed over all CPUs (/proc/stat without idle, iowait and steal)",
         kind: MetricType::COUNTER,
@@ -220,11 +221,11 @@ const SOURCES: [Source; 7] = [
         read: || {
             Ok(vec![(
                 "",
-                seconds(busy_ticks(&KernelStats::current()?.total)),
+                ticks_to_seconds(busy_ticks(&KernelStats::current()?.total)),
             )])
         },
     },
-    Source {
+    MetricSource {
         name: "kagero_node_memory_bytes",
         help: "The machine's memory: total, and used (without memory that the kernel can free at once)",
         kind: MetricType::GAUGE,
@@ -235,11 +236,11 @@ const SOURCES: [Source; 7] = [
 
 fn process_cpu() -> ProcResult<Vec<Sample>> {
     let stat = Process::myself()?.stat()?;
-    Ok(vec![("", seconds(stat.utime + stat.stime))])
+    Ok(vec![("", ticks_to_seconds(stat.utime + stat.stime))])
 }
 
 fn process_start() -> ProcResult<Vec<Sample>> {
-    let since_boot = seconds(Process::myself()?.stat()?.starttime);
+    let since_boot = ticks_to_seconds(Process::myself()?.stat()?.starttime);
     Ok(vec![("", procfs::boot_time_secs()? as f64 + since_boot)])
 }
 
@@ -260,20 +261,20 @@ fn node_memory(memory: &Meminfo) -> ProcResult<Vec<Sample>> {
     ])
 }
 
-fn seconds(ticks: u64) -> f64 {
+fn ticks_to_seconds(ticks: u64) -> f64 {
     ticks as f64 / procfs::ticks_per_second() as f64
 }
 
-/// Exports one [`Source`] to a registry. If the source cannot be read, the scrape omits the metric, and a warning is
+/// Exports one [`MetricSource`] to a registry. If the source cannot be read, the scrape omits the metric, and a warning is
 /// logged once.
 struct SourceCollector {
-    source: Source,
+    source: MetricSource,
     desc: Desc,
     warn_once: Once,
 }
 
 impl SourceCollector {
-    fn new(source: Source) -> Result<Self, prometheus::Error> {
+    fn new(source: MetricSource) -> Result<Self, prometheus::Error> {
         let mut opts = Opts::new(source.name, source.help);
         opts.variable_labels.extend(source.label.map(str::to_owned));
         Ok(Self {
@@ -333,7 +334,8 @@ impl Collector for SourceCollector {
     }
 }
 
-/// `PRETTY_NAME` of os-release(5). The file is read only once, because each poll of the leader asks for this name.
+/// `PRETTY_NAME` of os-release(5). The file is read only once, because the node needs this name each time the leader
+/// polls it.
 pub(super) fn os_image() -> &'static str {
     static NAME: LazyLock<String> = LazyLock::new(|| {
         let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
@@ -366,7 +368,7 @@ mod tests {
         line.map(|value| value.parse().unwrap())
     }
 
-    fn this_machine() -> Registry {
+    fn machine_registry() -> Registry {
         let registry = Registry::new();
         ThisMachine.register(&registry).unwrap();
         registry
@@ -374,13 +376,13 @@ mod tests {
 
     #[test]
     fn every_metric_is_exported_on_each_nodes_own_registry() {
-        for registry in [this_machine(), this_machine()] {
+        for registry in [machine_registry(), machine_registry()] {
             let names: Vec<_> = registry
                 .gather()
                 .iter()
                 .map(|family| family.name().to_owned())
                 .collect();
-            let mut expected: Vec<_> = SOURCES.iter().map(|source| source.name).collect();
+            let mut expected: Vec<_> = METRIC_SOURCES.iter().map(|source| source.name).collect();
             expected.sort_unstable();
             assert_eq!(names, expected);
             assert!(
@@ -392,7 +394,7 @@ mod tests {
 
     #[test]
     fn metrics_are_plausible() {
-        let registry = this_machine();
+        let registry = machine_registry();
         let value = |series| value(&registry, series).unwrap();
         assert!(value("process_resident_memory_bytes") > f64::from(1 << 16));
         let (total, used) = (
@@ -408,7 +410,7 @@ mod tests {
 
     #[test]
     fn metrics_are_read_at_each_scrape() {
-        let registry = this_machine();
+        let registry = machine_registry();
         let before = value(&registry, "process_open_fds").unwrap();
         let files: Vec<_> = (0..50)
             .map(|_| File::open("/proc/self/stat").unwrap())
@@ -457,11 +459,11 @@ mod tests {
         let memory = Meminfo::from_buf_read(meminfo_text.as_bytes()).unwrap();
         assert!(node_memory(&memory).is_err());
 
-        let registry = this_machine();
-        let broken = Source {
+        let registry = machine_registry();
+        let broken = MetricSource {
             name: "broken",
-            read: || Err(ProcError::Other("not today".to_owned())),
-            ..SOURCES[0]
+            read: || Err(ProcError::Other("a simulated read error".to_owned())),
+            ..METRIC_SOURCES[0]
         };
         registry
             .register(Box::new(SourceCollector::new(broken).unwrap()))

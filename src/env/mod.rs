@@ -1,5 +1,5 @@
-//! The program's interfaces to its environment as traits, with their production implementations. The simulator has its
-//! own implementations of these traits.
+//! The traits through which the program uses its environment, and their production implementations. The simulator has
+//! its own implementations of these traits.
 //!
 //! Only this module opens sockets, reads clocks and draws random numbers. It does not depend on actors or HTTP.
 
@@ -66,6 +66,6 @@ pub struct Env {
     pub checkpoint: Rc<dyn checkpoint::Checkpoint>,
     /// Queries the cloud provider about virtual machines.
     pub cloud: Rc<dyn cloud::Cloud>,
-    /// Runs long computations on other threads.
-    pub workers: workers::Workers,
+    /// A pool of threads for long computations. It has nothing to do with worker nodes.
+    pub workers: workers::WorkerThreads,
 }

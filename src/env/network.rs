@@ -25,7 +25,7 @@ pub use kagero_trust::ClientCertificate as Certificate;
 
 /// The role of the other end of a connection between nodes, as proven by its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Speaker {
+pub enum PeerRole {
     /// A node that has the cluster's secret. In a cluster without a secret, every peer counts as a member. Such a
     /// cluster accepts connections only from the local machine.
     Member,
@@ -38,12 +38,12 @@ pub enum Speaker {
 /// The other end of an accepted connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
-    /// Its address.
+    /// The peer's address.
     pub address: SocketAddr,
-    /// Its certificate; `None` without TLS, or if it sent none.
+    /// The peer's certificate; `None` without TLS, or if the peer sent none.
     pub certificate: Option<Rc<Certificate>>,
-    /// Its role, if this is a connection between nodes.
-    pub speaker: Speaker,
+    /// The peer's role. It only has a meaning on a connection between nodes.
+    pub peer_role: PeerRole,
 }
 
 impl From<SocketAddr> for Remote {
@@ -52,7 +52,7 @@ impl From<SocketAddr> for Remote {
         Self {
             address,
             certificate: None,
-            speaker: Speaker::Member,
+            peer_role: PeerRole::Member,
         }
     }
 }
@@ -66,8 +66,8 @@ pub trait Network {
     async fn connect(&self, address: &str) -> io::Result<BoxStream>;
 
     /// Like [`Self::connect`], but also accepts a node that is not a member. Also returns the node's role.
-    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
-        Ok((self.connect(address).await?, Speaker::Member))
+    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, PeerRole)> {
+        Ok((self.connect(address).await?, PeerRole::Member))
     }
 
     /// The cluster's secret; `None` if connections are not secured, or if this node is a worker.
@@ -86,19 +86,20 @@ pub trait Network {
         false
     }
 
-    /// Like [`Self::listen`], for clients of the API. Connections are returned before the TLS handshake, so that this
-    /// node can forward them unread to another node.
+    /// Like [`Self::listen`], but for clients of the API. Connections are returned before the TLS handshake, so that
+    /// this node can forward them unread to another node.
     async fn listen_for_clients(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.listen(address).await
     }
 
-    /// Like [`Self::connect`], for forwarding a client of the API to another node.
-    async fn connect_client(&self, address: &str) -> io::Result<BoxStream> {
+    /// Like [`Self::connect`], but without the TLS that nodes use. It is used, for example, to forward a client of the
+    /// API to another node.
+    async fn connect_without_tls(&self, address: &str) -> io::Result<BoxStream> {
         self.connect(address).await
     }
 
     /// Adds the TLS handshake to connections of API clients that this node serves itself.
-    fn greet_clients(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+    fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         listener
     }
 }

@@ -1,4 +1,5 @@
-//! [`NodeNetwork`]: the network of a node's pods. It is created once the leader has given the node an address range.
+//! [`NodeNetwork`]: the network of a node's pods. The network is created once the leader has given the node an address
+//! range.
 //!
 //! The container runtimes attach pods to this network. The range is saved in the run directory, so a restarted agent
 //! knows its pods' addresses before it reaches a leader. The methods block on the kernel for some milliseconds.
@@ -41,8 +42,8 @@ pub(crate) const NETWORK_CAPABILITIES: CapabilitySet = CapabilitySet::NET_ADMIN
 /// The network of a node's pods.
 pub(super) struct NodeNetwork {
     /// An id that is different for each node of a machine, and the same after a restart.
-    node: String,
-    file: PathBuf,
+    node_id: String,
+    range_file: PathBuf,
     /// The IP family of the packets between machines.
     underlay: IpFamily,
     state: RwLock<State>,
@@ -52,7 +53,7 @@ pub(super) struct NodeNetwork {
 #[expect(clippy::large_enum_variant, reason = "there is only one per node")]
 enum State {
     /// The node never had a range, so none of its pods has an address.
-    New,
+    NoRange,
     Open(PodNetwork),
     /// The node has a range, but opening the network failed with this error. Pods may still have addresses in the
     /// range.
@@ -63,19 +64,19 @@ enum State {
 
 impl NodeNetwork {
     /// Opens the network that an earlier process of the node had, if there was one.
-    pub(super) fn open(run_dir: &Path, node: &str, over_ipv6: bool) -> Self {
+    pub(super) fn open(run_dir: &Path, node_id: &str, over_ipv6: bool) -> Self {
         let network = Self {
-            node: node.to_owned(),
-            file: run_dir.join(RANGE_FILE),
+            node_id: node_id.to_owned(),
+            range_file: run_dir.join(RANGE_FILE),
             underlay: if over_ipv6 {
                 IpFamily::V6
             } else {
                 IpFamily::V4
             },
-            state: RwLock::new(State::New),
+            state: RwLock::new(State::NoRange),
             gateway: watch::Sender::new(None),
         };
-        if let Ok(range) = std::fs::read_to_string(&network.file)
+        if let Ok(range) = std::fs::read_to_string(&network.range_file)
             && let Err(error) = network.use_range(&range)
         {
             warn!(%error, "cannot open the pods' network; trying again when the leader is heard");
@@ -102,7 +103,7 @@ impl NodeNetwork {
             return Ok(());
         }
         let mut state = self.write();
-        match std::mem::replace(&mut *state, State::New) {
+        match std::mem::replace(&mut *state, State::NoRange) {
             State::Open(network) if network.ranges() == range => {
                 *state = State::Open(network);
                 return Ok(());
@@ -117,20 +118,20 @@ impl NodeNetwork {
                 *state = State::Removed;
                 return Err(removed_error());
             }
-            State::New | State::Failed(_) => {}
+            State::NoRange | State::Failed(_) => {}
         }
         // Save the range before the network is opened. Otherwise, after a crash, the next process might not know that
         // pods are attached, and would never remove them.
-        std::fs::create_dir_all(self.file.parent().unwrap_or(Path::new("/")))?;
-        std::fs::write(&self.file, range.to_string())?;
-        match PodNetwork::open(range, &self.node, self.underlay) {
+        std::fs::create_dir_all(self.range_file.parent().unwrap_or(Path::new("/")))?;
+        std::fs::write(&self.range_file, range.to_string())?;
+        match PodNetwork::open(range, &self.node_id, self.underlay) {
             Ok(network) => {
                 let (address, mtu) = (network.gateway(), network.mtu());
-                let second = range.addresses(address).nth(1);
+                let second_address = range.addresses(address).nth(1);
                 *state = State::Open(network);
                 self.gateway.send_replace(Some(Gateway {
                     address,
-                    second,
+                    second_address,
                     mtu,
                 }));
                 Ok(())
@@ -158,19 +159,20 @@ impl NodeNetwork {
         matches!(&*self.read(), State::Removed)
     }
 
-    /// The addresses of all attached pods.
+    /// The addresses of all attached pods, by sandbox id.
     pub(super) fn pods(&self) -> io::Result<BTreeMap<String, Vec<IpAddr>>> {
-        if matches!(&*self.read(), State::New) {
+        if matches!(&*self.read(), State::NoRange) {
             return Ok(BTreeMap::new());
         }
-        self.with(|network| {
+        self.with_network(|network| {
             let pods = network.pods().into_iter();
-            pods.map(|(pod, first)| (pod, network.addresses(first)))
+            pods.map(|(pod, address)| (pod, network.addresses(address)))
                 .collect()
         })
     }
 
-    /// Gives a pod its addresses, and its ports on the host. `namespace` is the file of its network namespace.
+    /// Attaches a pod: gives the pod its addresses, and publishes its host ports. `namespace` is the file of the pod's
+    /// network namespace, and `pod` is the id of its sandbox.
     pub(super) fn connect(
         &self,
         namespace: &Path,
@@ -178,7 +180,7 @@ impl NodeNetwork {
         spec: &SandboxSpec,
     ) -> Result<Vec<IpAddr>, SandboxError> {
         let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
-        let connected = self.with(|network| {
+        let connected = self.with_network(|network| {
             let address = network.attach(namespace, pod, None).map_err(engine_error)?;
             let allowed = network.set_metadata_access(pod, spec.asks_cloud);
             allowed.map_err(engine_error)?;
@@ -194,10 +196,10 @@ impl NodeNetwork {
 
     /// Disconnects a pod. Succeeds if the pod was not attached.
     pub(super) fn detach(&self, pod: &str) -> io::Result<()> {
-        if matches!(&*self.read(), State::New) {
+        if matches!(&*self.read(), State::NoRange) {
             return Ok(());
         }
-        self.with(|network| network.detach(pod))?
+        self.with_network(|network| network.detach(pod))?
             .map_err(io::Error::other)
     }
 
@@ -210,10 +212,10 @@ impl NodeNetwork {
     }
 
     /// Runs `work` with the network. Fails while there is no network.
-    pub(super) fn with<T>(&self, work: impl FnOnce(&PodNetwork) -> T) -> io::Result<T> {
+    pub(super) fn with_network<T>(&self, work: impl FnOnce(&PodNetwork) -> T) -> io::Result<T> {
         match &*self.read() {
             State::Open(network) => Ok(work(network)),
-            State::New => Err(io::Error::other(
+            State::NoRange => Err(io::Error::other(
                 "this node has no range of addresses for pods yet",
             )),
             State::Failed(reason) => Err(io::Error::other(reason.clone())),
@@ -247,8 +249,8 @@ pub(super) async fn use_pod_range(
     changed: &watch::Sender<u64>,
 ) -> Result<(), NetworkError> {
     let old_gateway = *network.gateway.borrow();
-    let (cloned_network, range) = (Arc::clone(network), range.map(str::to_owned));
-    let result = run_blocking(move || cloned_network.use_assigned_range(range)).await;
+    let (thread_network, range) = (Arc::clone(network), range.map(str::to_owned));
+    let result = run_blocking(move || thread_network.use_assigned_range(range)).await;
     if *network.gateway.borrow() != old_gateway {
         changed.send_modify(|count| *count += 1);
     }
@@ -322,6 +324,7 @@ pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
         ),
     };
     let socket = UdpSocket::bind((any, 0))?;
+    // Connecting a UDP socket sends nothing, but makes the kernel choose a source address.
     socket.connect((remote, 1))?;
     Ok(socket.local_addr()?.ip())
 }
@@ -331,7 +334,7 @@ mod tests {
     use super::*;
     use crate::agent::render::fingerprint;
 
-    /// Needs root, as the pods' network does. No other test uses these ranges.
+    /// This test needs root, because it creates a pod network. No other test may use the same address ranges.
     #[test]
     fn a_range_is_kept_over_a_restart_until_the_leader_gives_another() {
         let directory = tempfile::tempdir().unwrap();
@@ -341,7 +344,7 @@ mod tests {
             |network: &NodeNetwork| network.gateway().borrow().map(|gateway| gateway.address);
         let network = open();
         assert_eq!(gateway(&network), None);
-        assert!(network.pods().unwrap().is_empty() && network.with(|_| ()).is_err());
+        assert!(network.pods().unwrap().is_empty() && network.with_network(|_| ()).is_err());
         network.use_range("10.90.1.0/24").unwrap();
         drop(network);
 

@@ -15,20 +15,20 @@ use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 
 /// The maximum number of names in one listing. A cluster writes only one object for each of its epochs, and some
-/// snapshots. So a folder with more objects than this limit must belong to something else.
-pub const LISTED_MAX: usize = 100_000;
+/// snapshots. So a folder with more objects than this limit cannot be a cluster's archive.
+pub const LISTED_NAMES_MAX: usize = 100_000;
 
 /// The value of [`ObjectsError::operation`] if an object was read, but could not be decrypted or verified.
-pub const OPEN: &str = "open";
+pub const OPERATION_OPEN: &str = "open";
 
-/// The content of a large object, one piece after the other. After an error nothing follows.
+/// The content of a large object, as a stream of pieces. An error ends the stream.
 pub type Pieces = LocalBoxStream<'static, io::Result<Bytes>>;
 
 /// An operation failed. A write or a deletion may still have been carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot {operation} {name} in {store}: {reason}")]
 pub struct ObjectsError {
-    /// `read`, `write`, `list`, `delete` or [`OPEN`].
+    /// `read`, `write`, `list`, `delete` or [`OPERATION_OPEN`].
     pub operation: &'static str,
     /// The object, or the prefix that was listed.
     pub name: String,
@@ -42,18 +42,18 @@ pub struct ObjectsError {
 /// Azure Blob Storage, Google Cloud Storage and a local folder all guarantee that.
 #[async_trait(?Send)]
 pub trait Objects {
-    /// Its URL, for messages.
+    /// The store's URL, for error messages.
     fn url(&self) -> &str;
 
-    /// Writes an object, given in pieces, unless one with this name exists. Returns whether it was written. If several
-    /// writers try at the same time, exactly one succeeds.
+    /// Writes an object, given in pieces, unless one with this name exists. Returns whether the object was written. If
+    /// several writers try at the same time, exactly one succeeds.
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError>;
 
     /// Reads an object; `None` if it does not exist. An object larger than `bytes_max` is an error, and is not read.
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError>;
 
-    /// Writes a large object. It becomes visible only once it is complete. No other writer may use the same name.
-    /// Returns its size in bytes.
+    /// Writes a large object, which becomes visible only once it is complete. No other writer may use the same name.
+    /// Returns the object's size in bytes.
     async fn upload(&self, name: &str, pieces: Pieces) -> Result<u64, ObjectsError> {
         let pieces: Result<Vec<Bytes>, io::Error> = pieces.try_collect().await;
         let pieces = pieces.map_err(|error| self.error("write", name, &error))?;
@@ -69,11 +69,11 @@ pub trait Objects {
     }
 
     /// The sorted names of all objects below a folder. For example, `a/` contains `a/b` and `a/b/c`. Fails if there are
-    /// more than [`LISTED_MAX`] objects.
+    /// more than [`LISTED_NAMES_MAX`] objects.
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError>;
 
     /// The fingerprint of the secret that new objects are encrypted with; `None` if the store does not encrypt.
-    fn sealed_with(&self) -> Option<String> {
+    fn encryption_fingerprint(&self) -> Option<String> {
         None
     }
 

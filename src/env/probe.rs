@@ -19,10 +19,11 @@ use crate::agent::{HttpCheck, Verdict};
 /// The maximum number of bytes that are read from a response body. The probe reads the body, because some servers log
 /// an error if a client closes the connection without reading it.
 const BODY_BYTES_MAX: usize = 10 << 10;
-/// The same limit as in Go's HTTP client.
+/// The maximum number of redirects that a probe follows, as in Go's HTTP client.
 const REDIRECTS_MAX: usize = 10;
 /// The value of `HealthCheckResponse.ServingStatus` for a healthy service (see `grpc/health/v1/health.proto`).
 const SERVING: u64 = 1;
+/// The names of all `ServingStatus` values, indexed by value.
 const HEALTH_STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 /// The gRPC status of a server without the health service.
 const UNIMPLEMENTED: &str = "12";
@@ -41,14 +42,15 @@ pub trait Prober {
 /// The production [`Prober`].
 pub struct NetworkProber {
     network: Rc<dyn Network>,
-    http: Result<reqwest::Client, String>,
+    /// The HTTP client, or the reason why it could not be built.
+    http_client: Result<reqwest::Client, String>,
 }
 
 impl NetworkProber {
     /// Creates a prober. TCP and gRPC probes connect through `network`. HTTP probes use `reqwest` instead, because they
     /// need TLS and redirects.
     pub fn new(network: Rc<dyn Network>) -> Self {
-        // An error means that another part of the program has chosen the same provider already.
+        // An error means that another part of the program has chosen the same TLS provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder()
             .http1_only()
@@ -59,7 +61,7 @@ impl NetworkProber {
             .build();
         Self {
             network,
-            http: client.map_err(|error| error.to_string()),
+            http_client: client.map_err(|error| error.to_string()),
         }
     }
 }
@@ -77,7 +79,8 @@ fn redirect_policy(attempt: Attempt<'_>) -> reqwest::redirect::Action {
     }
 }
 
-fn headers(check: &HttpCheck) -> Result<HeaderMap, String> {
+/// The probe's own headers, plus defaults for `User-Agent` and `Accept`.
+fn request_headers(check: &HttpCheck) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in &check.headers {
         let name: HeaderName = name
@@ -99,7 +102,7 @@ fn headers(check: &HttpCheck) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-/// The beginning of an answer's body.
+/// Reads up to [`BODY_BYTES_MAX`] bytes of a response's body.
 async fn read_body(response: &mut reqwest::Response) -> String {
     let mut body = Vec::new();
     while let Ok(Some(piece)) = response.chunk().await
@@ -131,11 +134,11 @@ fn dial_error(address: &str, error: &(dyn Error + 'static)) -> String {
 #[async_trait(?Send)]
 impl Prober for NetworkProber {
     async fn http(&self, check: &HttpCheck, timeout: Duration) -> Verdict {
-        let client = match &self.http {
+        let client = match &self.http_client {
             Ok(client) => client,
             Err(error) => return Verdict::Errored(error.clone()),
         };
-        let headers = match headers(check) {
+        let headers = match request_headers(check) {
             Ok(headers) => headers,
             Err(error) => return Verdict::Errored(error),
         };
@@ -178,7 +181,7 @@ impl Prober for NetworkProber {
     }
 
     async fn grpc(&self, address: &str, service: &str, timeout: Duration) -> Verdict {
-        let request = tokio::time::timeout(timeout, self.health(address, service));
+        let request = tokio::time::timeout(timeout, self.check_grpc_health(address, service));
         let seconds = timeout.as_secs();
         match request.await {
             Ok(Ok(SERVING)) => Verdict::Succeeded,
@@ -199,7 +202,7 @@ impl Prober for NetworkProber {
 
 impl NetworkProber {
     /// Calls `grpc.health.v1.Health/Check`, and returns the state.
-    async fn health(&self, address: &str, service: &str) -> Result<u64, String> {
+    async fn check_grpc_health(&self, address: &str, service: &str) -> Result<u64, String> {
         let connected = self.network.connect(address).await;
         let stream = connected.map_err(|error| {
             let error = dial_error(address, &error);
@@ -250,6 +253,7 @@ fn health_request(service: &str) -> Bytes {
     let mut message = BytesMut::new();
     if !service.is_empty() {
         message.put_u8(0x0a); // field 1, bytes
+        // The length as a varint: 7 bits in each byte, and the high bit says that more bytes follow.
         let mut length = service.len();
         while length >= 0x80 {
             message.put_u8(length as u8 | 0x80);
@@ -267,6 +271,7 @@ fn health_request(service: &str) -> Bytes {
 
 /// Reads `status` (protobuf field number 1) from a gRPC frame with a `HealthCheckResponse`. Returns 0 if it is absent.
 fn parse_health_state(frame: &[u8]) -> u64 {
+    // Skip the frame's header: 1 byte for the compression flag, and 4 for the length.
     match frame.get(5..) {
         Some([0x08, state, ..]) => u64::from(*state), // field 1, varint
         _ => 0,

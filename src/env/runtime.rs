@@ -19,7 +19,7 @@ use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::volumes::VolumeStore;
 pub use super::volumes::{RemoveError, VolumeError};
 use crate::agent::{
-    ContainerSpec, Inventory, Limits, PodFiles, PodRef, PodUsage, SandboxSpec, Supply, Volume,
+    ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec, Supply, Volume,
 };
 use crate::resource::image::ReferenceError;
 
@@ -28,7 +28,7 @@ use crate::resource::image::ReferenceError;
 /// An instance only sees what belongs to its node, even if several nodes share the container engine.
 #[async_trait(?Send)]
 pub trait ContainerRuntime {
-    /// `docker`, `process`, …; also the scheme of `containerID` in a pod's status.
+    /// The runtime's name, such as `docker` or `process`. It is also the scheme of `containerID` in a pod's status.
     fn name(&self) -> &'static str;
 
     /// Asks the container engine for its version. An error means that the runtime cannot run pods at the moment.
@@ -68,7 +68,8 @@ pub trait ContainerRuntime {
     /// All sandboxes and containers of this node, stopped ones included.
     async fn list(&self) -> Result<Inventory, ListError>;
 
-    /// Creates a pod's volumes. Rendered files that exist are replaced atomically, one by one.
+    /// Creates a pod's volumes. If a volume's files (from a ConfigMap, for example) already exist, each file is
+    /// replaced atomically.
     async fn write_volumes(&self, pod: &PodRef, volumes: &[Volume]) -> Result<(), VolumeError>;
 
     /// Removes a pod's volumes and everything else that is stored for it.
@@ -125,7 +126,8 @@ pub trait ContainerRuntime {
     /// The digest or id of an image, if the node has it.
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError>;
 
-    /// Pulls an image. Returns its digest or id. `secrets` have the content of pull secrets, in Docker's format.
+    /// Pulls an image. Returns its digest or id. `secrets` holds the content of the pod's `imagePullSecrets`, in
+    /// Docker's format.
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError>;
 
     /// Streams the log of a container, running or not. The pieces may end in the middle of a line.
@@ -143,7 +145,7 @@ pub trait ContainerRuntime {
     /// Returns the free space on the pods' disk, and the disk usage of each pod in `uids`. A pod's usage includes its
     /// emptyDir volumes. It also includes logs and modified files, if the runtime stores them. Measuring several
     /// hundred thousand files takes a second.
-    async fn files(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
+    async fn disk_usage(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {
         match self.volume_store() {
             Some(store) => store.measure(uids).await,
             None => (None, BTreeMap::new()),
@@ -157,19 +159,21 @@ pub trait ContainerRuntime {
 /// The directories and settings of a node's runtime. Each runtime ignores the options that do not apply to it.
 #[derive(Clone, Debug)]
 pub struct RuntimeOptions {
-    /// For volumes in memory; should be on a tmpfs. Also identifies the node on this machine.
+    /// The directory for volumes in memory, which should be on a tmpfs. Its path also identifies the node on this
+    /// machine.
     pub run_dir: PathBuf,
-    /// For volumes on disk, and the files and logs of the `kagero` runtime's containers.
+    /// The directory for volumes on disk, and for the files and logs of the `kagero` runtime's containers.
     pub data_dir: PathBuf,
-    /// For images of the `kagero` runtime; all nodes of a machine share it.
+    /// The directory for the images of the `kagero` runtime. All nodes of a machine share it.
     pub image_dir: PathBuf,
     /// For each registry, the URLs of mirrors that the `kagero` runtime tries first.
     pub registry_mirrors: BTreeMap<String, Vec<String>>,
-    /// Another OCI runtime that makes the containers of the `kagero` runtime, e.g. `/usr/sbin/runc`.
+    /// An external OCI runtime, such as `/usr/sbin/runc`. If it is set, the `kagero` runtime uses it to create
+    /// containers.
     pub oci_runtime: Option<PathBuf>,
     /// Whether pods' packets to other machines may travel over IPv6, whose longer headers reduce the MTU.
     pub over_ipv6: bool,
-    /// Bytes of the machine's memory that the `kagero` runtime keeps this node's pods from using.
+    /// The bytes of the machine's memory that this node's pods may not use. Only the `kagero` runtime enforces this.
     pub reserved_memory_bytes: u64,
 }
 
@@ -190,7 +194,7 @@ pub struct Gateway {
     /// The node's own address in the pod network.
     pub address: IpAddr,
     /// The node's address in the second IP family, if pods have both.
-    pub second: Option<IpAddr>,
+    pub second_address: Option<IpAddr>,
     /// The longest packet that pods send, in bytes.
     pub mtu: u32,
 }
@@ -198,14 +202,14 @@ pub struct Gateway {
 impl Gateway {
     /// The gateway's addresses: one for each IP family that pods use.
     pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
-        std::iter::once(self.address).chain(self.second)
+        std::iter::once(self.address).chain(self.second_address)
     }
 }
 
 /// A sandbox that was started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartedSandbox {
-    /// The runtime's id.
+    /// The id that the runtime has given the sandbox.
     pub id: String,
     /// The pod's addresses; empty on the host's network.
     pub ips: Vec<IpAddr>,
@@ -214,7 +218,7 @@ pub struct StartedSandbox {
 /// A container that was started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartedContainer {
-    /// The runtime's id.
+    /// The id that the runtime has given the container.
     pub id: String,
     /// When it started.
     pub started_at: Timestamp,
@@ -239,13 +243,13 @@ pub type LogPieces = mpsc::Receiver<Result<Bytes, LogError>>;
 /// Capacity of a log stream's channel, in pieces. When it is full, reading waits for the client.
 pub const LOG_PIECES_MAX: usize = 16;
 
-/// Reads the content of pull secrets.
+/// Parses the content of pull secrets, and merges their credentials.
 pub(super) fn credentials_of(secrets: &[Vec<u8>]) -> Result<Credentials, PullError> {
     let mut credentials = Credentials::default();
     for secret in secrets {
-        let read = Credentials::of_secret(secret);
+        let parsed = Credentials::from_secret(secret);
         credentials = credentials.and(
-            read.map_err(|error| PullError::Unavailable(format!("imagePullSecrets: {error}")))?,
+            parsed.map_err(|error| PullError::Unavailable(format!("imagePullSecrets: {error}")))?,
         );
     }
     Ok(credentials)
@@ -267,7 +271,7 @@ pub enum VersionError {
 #[error("no network for pods: {0}")]
 pub struct NetworkError(pub String);
 
-/// Why something could not be listed.
+/// Why containers, images or their usage could not be listed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     /// The engine does not answer.
@@ -356,7 +360,7 @@ pub enum PullError {
 
 impl PullError {
     /// The error for a name that is not a valid image reference, worded as in the kubelet.
-    pub(super) fn of_name(image: &str, error: ReferenceError) -> Self {
+    pub(super) fn invalid_name(image: &str, error: ReferenceError) -> Self {
         Self::Name(format!("couldn't parse image name {image:?}: {error}"))
     }
 }

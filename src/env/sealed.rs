@@ -13,14 +13,14 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt};
-use kagero_trust::vault::{HEAD_BYTES, OpenError, PIECE_BYTES, SealedObject, TAG_BYTES};
+use kagero_trust::vault::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject, TAG_BYTES};
 
 use super::entropy::Entropy;
 use super::network::Network;
-use super::objects::{OPEN, Objects, ObjectsError, Pieces};
+use super::objects::{OPERATION_OPEN, Objects, ObjectsError, Pieces};
 
 /// The folder in which `create` encrypts objects. `upload` encrypts objects in every folder.
-const SNAPSHOTS: &str = "snapshots/";
+const SNAPSHOTS_FOLDER: &str = "snapshots/";
 
 /// Wraps another object store and adds encryption.
 pub struct SealedObjects {
@@ -51,7 +51,7 @@ impl SealedObjects {
 
     fn open_error(&self, name: &str, reason: &OpenError) -> ObjectsError {
         ObjectsError {
-            operation: OPEN,
+            operation: OPERATION_OPEN,
             name: name.to_owned(),
             store: self.url().to_owned(),
             reason: reason.to_string(),
@@ -67,13 +67,13 @@ impl Objects for SealedObjects {
 
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError> {
         let secret = self.network.secret();
-        let Some(secret) = secret.filter(|_| name.starts_with(SNAPSHOTS)) else {
+        let Some(secret) = secret.filter(|_| name.starts_with(SNAPSHOTS_FOLDER)) else {
             return self.objects.create(name, pieces).await;
         };
         let (head, mut object) = SealedObject::create(&secret, name, self.entropy.bytes());
         let mut content = pieces
             .into_iter()
-            .fold(Content::default(), Content::with_piece);
+            .fold(ByteQueue::default(), ByteQueue::with_piece);
         let mut sealed = vec![Bytes::from(head)];
         loop {
             let mut piece = content.take(PIECE_BYTES);
@@ -89,18 +89,20 @@ impl Objects for SealedObjects {
     }
 
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError> {
-        let read = self.objects.read(name, bytes_max).await?;
+        let stored = self.objects.read(name, bytes_max).await?;
         let secret = self.network.secret();
-        let (Some(bytes), Some(secret)) = (&read, secret.filter(|_| name.starts_with(SNAPSHOTS)))
-        else {
-            return Ok(read);
+        let (Some(bytes), Some(secret)) = (
+            &stored,
+            secret.filter(|_| name.starts_with(SNAPSHOTS_FOLDER)),
+        ) else {
+            return Ok(stored);
         };
         let mut object = match SealedObject::open(&secret, name, bytes) {
             Ok(object) => object,
-            Err(OpenError::NotEncrypted) if self.accepts_unencrypted => return Ok(read),
+            Err(OpenError::NotEncrypted) if self.accepts_unencrypted => return Ok(stored),
             Err(error) => return Err(self.open_error(name, &error)),
         };
-        let mut rest = bytes.slice(HEAD_BYTES..);
+        let mut rest = bytes.slice(HEADER_BYTES..);
         let mut content = Vec::with_capacity(rest.len());
         loop {
             let length = rest.len().min(PIECE_BYTES + TAG_BYTES);
@@ -121,7 +123,7 @@ impl Objects for SealedObjects {
             return self.objects.upload(name, pieces).await;
         };
         let (head, object) = SealedObject::create(&secret, name, self.entropy.bytes());
-        let initial_state = Some((Chunks::of(pieces), object));
+        let initial_state = Some((Chunks::new(pieces), object));
         let sealed = stream::try_unfold(initial_state, |rest| async move {
             let Some((mut chunks, mut object)) = rest else {
                 return Ok(None);
@@ -145,8 +147,8 @@ impl Objects for SealedObjects {
         let Some(pieces) = found else {
             return Ok(None);
         };
-        let mut chunks = Chunks::of(pieces);
-        let head = chunks.next(HEAD_BYTES).await;
+        let mut chunks = Chunks::new(pieces);
+        let head = chunks.next(HEADER_BYTES).await;
         let (head, _) = head.map_err(|error| self.error("read", name, &error))?;
         let object = SealedObject::open(&secret, name, &head);
         let object = object.map_err(|error| self.open_error(name, &error))?;
@@ -168,7 +170,7 @@ impl Objects for SealedObjects {
         self.objects.list(folder).await
     }
 
-    fn sealed_with(&self) -> Option<String> {
+    fn encryption_fingerprint(&self) -> Option<String> {
         Some(self.network.secret()?.fingerprint())
     }
 
@@ -180,17 +182,17 @@ impl Objects for SealedObjects {
 /// Splits the stream of a large object into chunks of the size that the caller asks for.
 struct Chunks {
     pieces: Pieces,
-    content: Content,
-    /// Bytes in `content`.
+    buffer: ByteQueue,
+    /// The number of bytes in `buffer`.
     length: usize,
     has_ended: bool,
 }
 
 impl Chunks {
-    fn of(pieces: Pieces) -> Self {
+    fn new(pieces: Pieces) -> Self {
         Self {
             pieces,
-            content: Content::default(),
+            buffer: ByteQueue::default(),
             length: 0,
             has_ended: false,
         }
@@ -203,12 +205,12 @@ impl Chunks {
             match self.pieces.next().await.transpose()? {
                 Some(piece) => {
                     self.length += piece.len();
-                    self.content = std::mem::take(&mut self.content).with_piece(piece);
+                    self.buffer = std::mem::take(&mut self.buffer).with_piece(piece);
                 }
                 None => self.has_ended = true,
             }
         }
-        let chunk = self.content.take(bytes);
+        let chunk = self.buffer.take(bytes);
         self.length -= chunk.len();
         Ok((chunk, self.length == 0))
     }
@@ -216,9 +218,9 @@ impl Chunks {
 
 /// A queue of bytes, stored as a list of pieces.
 #[derive(Default)]
-struct Content(Vec<Bytes>);
+struct ByteQueue(Vec<Bytes>);
 
-impl Content {
+impl ByteQueue {
     fn with_piece(mut self, piece: Bytes) -> Self {
         if !piece.is_empty() {
             self.0.push(piece);
@@ -252,17 +254,17 @@ mod tests {
     use kagero_trust::ClusterSecret;
 
     use super::*;
-    use crate::actors::testing::network::Wires;
+    use crate::actors::testing::network::TestNet;
     use crate::actors::testing::objects::MemoryObjectStore;
-    use crate::env::network::Speaker;
+    use crate::env::network::PeerRole;
 
-    fn sealed(
+    fn sealed_store(
         bucket: &MemoryObjectStore,
         secret: &str,
         accepts_unencrypted: bool,
     ) -> SealedObjects {
         let secret = ClusterSecret::parse(&secret.repeat(2)).unwrap();
-        let network = Wires::default().network_as(Speaker::Member, &secret);
+        let network = TestNet::default().network_as(PeerRole::Member, &secret);
         SealedObjects::new(
             bucket.as_objects(),
             network,
@@ -274,10 +276,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_objects_are_encrypted_while_they_are_sent() {
         let bucket = MemoryObjectStore::default();
-        let our_store = sealed(&bucket, "0123456789abcdef", true);
+        let our_store = sealed_store(&bucket, "0123456789abcdef", true);
         for length in [0, 1, PIECE_BYTES, 3 * PIECE_BYTES + 7] {
             let name = format!("volumes/{length}");
             let content = vec![b'x'; length];
+            // An odd size, so that these pieces do not line up with the encrypted pieces.
             let pieces: Vec<_> = content
                 .chunks(700_001)
                 .map(Bytes::copy_from_slice)
@@ -289,8 +292,8 @@ mod tests {
             assert_eq!(read.concat(), content);
             let stored = bucket.objects.borrow()[&name].clone();
             assert!(!stored.windows(4).any(|part| part == b"xxxx"));
-            let cut_off = stored.slice(..stored.len() - 1);
-            bucket.objects.borrow_mut().insert(name.clone(), cut_off);
+            let truncated = stored.slice(..stored.len() - 1);
+            bucket.objects.borrow_mut().insert(name.clone(), truncated);
             let read = our_store.download(&name).await.unwrap().unwrap();
             assert!(read.try_collect::<Vec<Bytes>>().await.is_err());
         }
@@ -307,7 +310,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn snapshots_round_trip_and_cannot_be_read_or_forged_without_the_secret() {
         let bucket = MemoryObjectStore::default();
-        let our_store = sealed(&bucket, "0123456789abcdef", false);
+        let our_store = sealed_store(&bucket, "0123456789abcdef", false);
         for (number, length) in [0, 1, PIECE_BYTES, 2 * PIECE_BYTES + 7]
             .into_iter()
             .enumerate()
@@ -324,9 +327,9 @@ mod tests {
             let stored = bucket.objects.borrow()[&name].clone();
             assert!(!stored.windows(4).any(|part| part == b"xxxx"));
         }
-        let other_store = sealed(&bucket, "fedcba9876543210", false);
+        let other_store = sealed_store(&bucket, "fedcba9876543210", false);
         let open_error = other_store.read("snapshots/1", u64::MAX).await.unwrap_err();
-        assert_eq!(open_error.operation, OPEN);
+        assert_eq!(open_error.operation, OPERATION_OPEN);
         let forged = vec![Bytes::from_static(b"forged")];
         bucket
             .as_objects()
@@ -334,7 +337,7 @@ mod tests {
             .await
             .unwrap();
         assert!(our_store.read("snapshots/9", u64::MAX).await.is_err());
-        let lenient_store = sealed(&bucket, "0123456789abcdef", true);
+        let lenient_store = sealed_store(&bucket, "0123456789abcdef", true);
         assert!(
             lenient_store
                 .read("snapshots/9", u64::MAX)

@@ -8,13 +8,14 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use kagero_trust::{
-    Authorities, ClusterSecret, Leaf, Pair, Realm, TokenKeys, Uses, certificate_pem,
+    Authorities, CertificateUsage, ChainAndKey, ClusterSecret, LeafSpec, Realm, TokenKeys,
+    certificate_pem,
 };
 
 use super::entropy::Entropy;
 use super::network::Network;
 use crate::resource::account_token::Claims;
-use crate::resource::request::FRONT_PROXY;
+use crate::resource::request::FRONT_PROXY_USER;
 
 /// How long the client certificate for extension API servers is used before it is renewed.
 const CERTIFICATE_RENEW_INTERVAL: Duration = Duration::from_secs(86_400);
@@ -28,11 +29,12 @@ pub struct Signer {
     network: Rc<dyn Network>,
     cached_keys: Rc<RefCell<Option<CachedKeys>>>,
     cached_certificate: Rc<RefCell<Option<CachedCertificate>>>,
-    authorities: Rc<RefCell<Option<(ClusterSecret, String)>>>,
+    /// The CA certificates in PEM, and the secret that they were derived from.
+    cached_authorities: Rc<RefCell<Option<(ClusterSecret, String)>>>,
 }
 
 /// The client certificate for extension API servers, with the secret that it was derived from and its creation time.
-type CachedCertificate = (ClusterSecret, SystemTime, Rc<Pair>);
+type CachedCertificate = (ClusterSecret, SystemTime, Rc<ChainAndKey>);
 
 /// Cached keys, and the secret that they were derived from.
 type CachedKeys = (ClusterSecret, Rc<TokenKeys>);
@@ -44,7 +46,7 @@ impl Signer {
             network,
             cached_keys: Rc::default(),
             cached_certificate: Rc::default(),
-            authorities: Rc::default(),
+            cached_authorities: Rc::default(),
         }
     }
 
@@ -73,26 +75,28 @@ impl Signer {
         self.network.fingerprint()
     }
 
-    /// Signs a token for each set of claims; `None` without keys.
+    /// Signs a token for each `(name, claims)` pair, and returns the tokens by name. Returns `None` if this node has no
+    /// keys.
     pub fn sign(&self, claims: Vec<(String, Claims)>) -> Option<BTreeMap<String, String>> {
         let keys = self.keys()?;
-        let sign = |(key, claims)| {
+        let sign = |(name, claims)| {
             let text = serde_json::to_vec(&claims).expect("claims serialise into memory");
-            (key, keys.sign(&text))
+            (name, keys.sign(&text))
         };
         Some(claims.into_iter().map(sign).collect())
     }
 
-    /// The client certificate with which this API forwards requests to extension API servers. It makes those servers
-    /// trust the user name in the forwarded request. Returns `None` if the cluster has no secret.
+    /// The client certificate with which this API forwards requests to extension API servers. Because of this
+    /// certificate, those servers trust the user name in the forwarded request. Returns `None` if the cluster has no
+    /// secret.
     ///
     /// # Errors
-    /// The certificate cannot be made.
+    /// Fails if the certificate cannot be issued.
     pub fn front_proxy_certificate(
         &self,
         now: SystemTime,
         entropy: &Entropy,
-    ) -> io::Result<Option<Rc<Pair>>> {
+    ) -> io::Result<Option<Rc<ChainAndKey>>> {
         let Some(secret) = self.network.secret() else {
             return Ok(None);
         };
@@ -105,12 +109,12 @@ impl Signer {
             return Ok(Some(pair.clone()));
         }
         let [before, after] = CERTIFICATE_VALIDITY;
-        let leaf = Leaf {
-            user: FRONT_PROXY,
+        let leaf = LeafSpec {
+            user: FRONT_PROXY_USER,
             groups: &[],
             names: &[],
             addresses: &[],
-            uses: Uses::Client,
+            uses: CertificateUsage::Client,
             valid: Some((now - before, now + after)),
         };
         let pair = Authorities::new(&secret, Realm::Api).issue(&leaf, entropy.bytes());
@@ -122,7 +126,7 @@ impl Signer {
     /// The CA certificates in PEM with which clients in pods verify the API; `None` if the cluster has no secret.
     pub fn authorities(&self) -> Option<String> {
         let secret = self.network.secret()?;
-        let mut cached = self.authorities.borrow_mut();
+        let mut cached = self.cached_authorities.borrow_mut();
         cached.take_if(|(cached_secret, _)| *cached_secret != secret);
         let (_, pem) = cached.get_or_insert_with(|| {
             let authorities = Authorities::new(&secret, Realm::Api);

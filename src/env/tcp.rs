@@ -4,7 +4,7 @@
 //! addresses, each address except the last is tried only for a limited time.
 #![expect(
     clippy::disallowed_types,
-    reason = "the one place where sockets are real"
+    reason = "this module wraps the real sockets for all other modules"
 )]
 
 use std::io;
@@ -24,7 +24,7 @@ const BACKLOG: u32 = 4_096;
 
 /// The timeout for connecting to one address, if the host name has more addresses to try. RFC 8305 starts the next
 /// attempt after 250 ms, in parallel with the first. This code cancels the first attempt, so it waits twice as long.
-const ATTEMPT_MS_MAX: u64 = 500;
+const ATTEMPT_TIMEOUT_MS: u64 = 500;
 
 /// TCP keep-alive: an idle connection is probed after 15 s, then every 5 s, and is closed after 3 lost probes. So a
 /// peer that has lost power is detected after 30 s. An idle connection to a live peer, such as a quiet watch, stays
@@ -40,7 +40,7 @@ pub struct Tcp;
 #[async_trait(?Send)]
 impl Network for Tcp {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        let mut last_error = no_address(address);
+        let mut last_error = no_address_error(address);
         for address in lookup_host(address).await? {
             match listen(address) {
                 Ok(listener) => return Ok(Box::new(TcpAcceptor(listener))),
@@ -51,7 +51,7 @@ impl Network for Tcp {
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let mut last_error = no_address(address);
+        let mut last_error = no_address_error(address);
         let mut addresses = lookup_host(address).await?.peekable();
         while let Some(address) = addresses.next() {
             let attempt = async {
@@ -62,7 +62,7 @@ impl Network for Tcp {
             let connected = if addresses.peek().is_none() {
                 attempt.await
             } else {
-                let attempt_timeout = Duration::from_millis(ATTEMPT_MS_MAX);
+                let attempt_timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS);
                 let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
                 timeout(attempt_timeout, attempt)
                     .await
@@ -85,6 +85,7 @@ pub(super) fn from_std(stream: std::net::TcpStream) -> io::Result<BoxStream> {
     Ok(Box::new(stream))
 }
 
+/// Turns off Nagle's algorithm, and turns on keep-alive.
 fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
@@ -94,7 +95,7 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-fn no_address(name: &str) -> io::Error {
+fn no_address_error(name: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
         format!("no address found for {name}"),

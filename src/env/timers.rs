@@ -1,8 +1,8 @@
 //! Makes the periodic timers of a node fire together.
 //!
-//! On a virtual machine, waking a thread costs about 0.1 ms, which is more than most periodic checks take. So after
-//! [`align`], long timers fire only at multiples of [`GRID`]. The simulator does not call [`align`], because all its
-//! nodes share one thread and have different clocks.
+//! On a virtual machine, waking a thread costs about 0.1 ms, which is more than most periodic checks take. After
+//! [`align`] was called, long timers fire only at multiples of [`GRID`], so that one wake-up serves many timers. The
+//! simulator does not call [`align`], because all its nodes share one thread and have different clocks.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 pub const GRID: Duration = Duration::from_millis(500);
 
 thread_local! {
+    /// The moment from which multiples of `GRID` are counted; `None` until `align` is called.
     static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -21,16 +22,16 @@ pub fn align() {
     ORIGIN.set(Some(Instant::now()));
 }
 
-/// When a timer with this period fires next. That is never later than `period` from now, and less than [`GRID`]
-/// earlier. A period of up to half of [`GRID`] is kept exactly.
+/// When a timer with this period fires next. The result is `period` from now, rounded down to a multiple of [`GRID`].
+/// It is not rounded if `period` is at most half of [`GRID`], or if the rounded time would not be in the future.
 pub fn deadline(period: Duration) -> Instant {
     let exact = Instant::now() + period;
     let Some(origin) = ORIGIN.get().filter(|_| period > GRID / 2) else {
         return exact;
     };
-    let past_grid = Duration::from_nanos(((exact - origin).as_nanos() % GRID.as_nanos()) as u64);
-    if past_grid < period {
-        exact - past_grid
+    let excess = Duration::from_nanos(((exact - origin).as_nanos() % GRID.as_nanos()) as u64);
+    if excess < period {
+        exact - excess
     } else {
         exact
     }

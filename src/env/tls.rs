@@ -1,8 +1,8 @@
-//! [`Secured`]: a [`Network`] with TLS on every connection. The certificates are derived from the cluster's secret.
+//! [`TlsNetwork`]: a [`Network`] with TLS on every connection. The certificates are derived from the cluster's secret.
 //!
 //! Members are the nodes that have the secret, and they prove this to each other. Workers do not have the secret. They
 //! present a certificate that a member issued to them. A node without a certificate may also connect, to request a
-//! certificate. The listening node learns the peer's role ([`Speaker`]), and decides which messages the peer may send.
+//! certificate. The listening node learns the peer's role ([`PeerRole`]), and decides which messages the peer may send.
 //!
 //! The API asks clients for a certificate. The handshake succeeds even if the certificate is missing or invalid,
 //! because only an HTTP response can explain what is wrong. `http/identity.rs` then refuses the requests of such
@@ -34,23 +34,23 @@ use rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 pub(super) use crypto::provider;
-pub use keys::WorkerPass;
-pub use user::User;
+pub use keys::WorkerCredentials;
+pub use user::TlsClient;
 
 use super::clock::Clock;
 use super::entropy::Entropy;
-use super::network::{BoxStream, Listener, Network, Speaker};
-use greeter::{Greeter, Greeting};
+use super::network::{BoxStream, Listener, Network, PeerRole};
+use greeter::{HandshakeFn, HandshakeListener};
 use keys::Keys;
 use recheck::{PeerKind, Recheck};
-use verifiers::speaker;
+use verifiers::identify_peer;
 
 /// The TLS server name that all nodes use with each other. A node is identified by its certificate, not by this name.
 const NODE_SERVER_NAME: &str = "node.kagero";
 /// The API's certificate is replaced after this time.
 const API_RENEW_INTERVAL: Duration = days(1);
-/// The maximum number of addresses in `Secured::warned`.
-const WARNED_MAX: usize = 100;
+/// The maximum number of addresses in `TlsNetwork::warned_addresses`.
+const WARNED_ADDRESSES_MAX: usize = 100;
 
 const fn days(number: u64) -> Duration {
     Duration::from_secs(number * 86_400)
@@ -61,12 +61,12 @@ const fn days(number: u64) -> Duration {
 pub struct ServerNames {
     /// Host names, besides those that every cluster's API has.
     pub names: Vec<String>,
-    /// Addresses.
+    /// IP addresses.
     pub addresses: Vec<IpAddr>,
 }
 
 /// TLS over another network.
-pub struct Secured {
+pub struct TlsNetwork {
     network: Rc<dyn Network>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
@@ -75,12 +75,12 @@ pub struct Secured {
     /// When the API's certificate was made.
     issued_at: Cell<SystemTime>,
     /// Addresses of nodes with another secret, for which a warning was already logged.
-    warned: RefCell<BTreeSet<String>>,
-    /// See [`Secured::refusing_two_secrets`].
+    warned_addresses: RefCell<BTreeSet<String>>,
+    /// See [`TlsNetwork::refusing_two_secrets`].
     refuses_two_secrets: bool,
 }
 
-impl Secured {
+impl TlsNetwork {
     /// TLS for a member of the cluster with this secret.
     pub fn new(
         network: Rc<dyn Network>,
@@ -98,12 +98,12 @@ impl Secured {
     /// has found such a node, it presents a throwaway certificate to clients.
     pub fn for_worker(
         network: Rc<dyn Network>,
-        pass: &WorkerPass,
+        credentials: &WorkerCredentials,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
     ) -> io::Result<Self> {
         let now = SystemTime::from(clock.wall());
-        let keys = Keys::of_worker(pass, now, &entropy)?;
+        let keys = Keys::of_worker(credentials, now, &entropy)?;
         let names = ServerNames::default();
         Ok(Self::with_keys(network, keys, names, clock, entropy))
     }
@@ -122,14 +122,14 @@ impl Secured {
             entropy,
             names,
             keys: Rc::new(RefCell::new(keys)),
-            warned: RefCell::default(),
+            warned_addresses: RefCell::default(),
             refuses_two_secrets: false,
         }
     }
 
-    /// Connects only to nodes that trust a single secret. A node that trusts two secrets presents a second certificate,
-    /// which links the two authorities. The node signs its handshake, so a machine in the network's path cannot remove
-    /// that certificate.
+    /// Connects only to nodes that trust a single secret. While the secret is being replaced, a node trusts two
+    /// secrets. Such a node presents a second certificate, which links the authorities of both secrets. The node signs
+    /// its handshake, so an attacker on the network cannot remove that certificate.
     #[must_use]
     pub fn refusing_two_secrets(self) -> Self {
         Self {
@@ -138,11 +138,11 @@ impl Secured {
         }
     }
 
-    /// Replaces the worker's credentials with `pass`. Open connections continue, except connections to members whose
-    /// certificate authority is not in the new `pass`.
-    pub fn renew(&self, pass: &WorkerPass) -> io::Result<()> {
+    /// Replaces the worker's credentials with `credentials`. Open connections continue, except connections to members whose
+    /// certificate authority is not in the new `credentials`.
+    pub fn renew(&self, credentials: &WorkerCredentials) -> io::Result<()> {
         let now = SystemTime::from(self.clock.wall());
-        *self.keys.borrow_mut() = Keys::of_worker(pass, now, &self.entropy)?;
+        *self.keys.borrow_mut() = Keys::of_worker(credentials, now, &self.entropy)?;
         Ok(())
     }
 
@@ -170,8 +170,10 @@ impl Secured {
         let Some(rustls::Error::General(reason)) = source else {
             return error;
         };
-        let mut warned = self.warned.borrow_mut();
-        if warned.len() < WARNED_MAX && warned.insert(address.to_owned()) {
+        let mut warned_addresses = self.warned_addresses.borrow_mut();
+        if warned_addresses.len() < WARNED_ADDRESSES_MAX
+            && warned_addresses.insert(address.to_owned())
+        {
             tracing::error!(address, "no connection to this node: {reason}");
         }
         io::Error::other(reason.clone())
@@ -179,48 +181,48 @@ impl Secured {
 }
 
 #[async_trait(?Send)]
-impl Network for Secured {
+impl Network for TlsNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let listener = self.network.listen(address).await?;
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
-        let greeting: Greeting = Rc::new(move |stream| {
-            let acceptor = TlsAcceptor::from(keys.borrow().listening.clone());
+        let handshake_fn: HandshakeFn = Rc::new(move |stream| {
+            let acceptor = TlsAcceptor::from(keys.borrow().node_server.clone());
             let now = SystemTime::from(clock.wall());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             Box::pin(async move {
                 let stream = acceptor.accept(stream).await?;
-                let speaker = speaker(stream.get_ref().1.peer_certificates(), now);
-                Ok((recheck.guard(TlsStream::Server(stream)), None, speaker))
+                let peer_role = identify_peer(stream.get_ref().1.peer_certificates(), now);
+                Ok((recheck.guard(TlsStream::Server(stream)), None, peer_role))
             })
         });
-        Ok(Box::new(Greeter::new(listener, greeting)))
+        Ok(Box::new(HandshakeListener::new(listener, handshake_fn)))
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         match self.connect_to_any(address).await? {
-            (stream, Speaker::Member) => Ok(stream),
+            (stream, PeerRole::Member) => Ok(stream),
             _ => Err(io::Error::other(
                 "the node there has no cluster secret, and answers only its leader",
             )),
         }
     }
 
-    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
+    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, PeerRole)> {
         let stream = self.network.connect(address).await?;
-        let connector = TlsConnector::from(self.keys.borrow().dialling.clone());
+        let connector = TlsConnector::from(self.keys.borrow().node_client.clone());
         let recheck = Recheck::new(&self.keys, self.clock.clone(), PeerKind::Node);
         let name =
             ServerName::try_from(NODE_SERVER_NAME).expect("the constant is a valid host name");
         match connector.connect(name, stream).await {
             Ok(stream) => {
-                self.warned.borrow_mut().remove(address);
+                self.warned_addresses.borrow_mut().remove(address);
                 let now = SystemTime::from(self.clock.wall());
                 let chain = stream.get_ref().1.peer_certificates();
                 if self.refuses_two_secrets && !matches!(chain, Some([_])) {
                     return Err(io::Error::other("the node there still trusts two secrets"));
                 }
-                let speaker = speaker(chain, now);
-                Ok((recheck.guard(TlsStream::Client(stream)), speaker))
+                let peer_role = identify_peer(chain, now);
+                Ok((recheck.guard(TlsStream::Client(stream)), peer_role))
             }
             Err(error) => Err(self.explain_error(address, error)),
         }
@@ -230,7 +232,7 @@ impl Network for Secured {
         self.network.listen(address).await
     }
 
-    async fn connect_client(&self, address: &str) -> io::Result<BoxStream> {
+    async fn connect_without_tls(&self, address: &str) -> io::Result<BoxStream> {
         self.network.connect(address).await
     }
 
@@ -246,16 +248,16 @@ impl Network for Secured {
         self.keys.borrow().secret.is_none()
     }
 
-    fn greet_clients(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+    fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
-        let greeting: Greeting = Rc::new(move |stream| {
+        let handshake_fn: HandshakeFn = Rc::new(move |stream| {
             let (config, authorities) = {
                 let keys = keys.borrow();
-                (keys.api.clone(), keys.authorities.clone())
+                (keys.api_server.clone(), keys.authorities.clone())
             };
             let now = SystemTime::from(clock.wall());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::User);
-            Box::pin(greeter::greet_client(
+            Box::pin(greeter::handshake_with_client(
                 stream,
                 config,
                 authorities,
@@ -263,6 +265,6 @@ impl Network for Secured {
                 recheck,
             ))
         });
-        Box::new(Greeter::new(listener, greeting))
+        Box::new(HandshakeListener::new(listener, handshake_fn))
     }
 }

@@ -1,8 +1,8 @@
 //! Removes directories that containers have written to, whatever their depth. Never follows a symbolic link.
 //!
-//! `std::fs::remove_dir_all` keeps a file open for each level, so a pod could create a directory that is too deep to be
-//! removed. This module first moves a directory's subdirectories to the top of the tree, and then removes the
-//! directory. That method needs only a few open files.
+//! `std::fs::remove_dir_all` keeps a file descriptor open for each level, so a pod could create a directory that is too
+//! deep to be removed. This module first moves a directory's subdirectories to the top of the tree, and then removes
+//! the directory. This way needs only a few file descriptors.
 
 use std::ffi::CStr;
 use std::io;
@@ -19,7 +19,7 @@ const BLOCK_BYTES: u64 = 512;
 /// Removes a directory and everything in it; succeeds if it does not exist. Blocks until it is done, which takes a
 /// second for several hundred thousand files.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    let top = match open(rustix::fs::CWD, path) {
+    let top = match open_dir(rustix::fs::CWD, path) {
         Err(Errno::NOENT) => return Ok(()),
         opened => opened?,
     };
@@ -46,7 +46,7 @@ pub(super) fn size(path: &Path) -> u64 {
     blocks * BLOCK_BYTES
 }
 
-fn open(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+fn open_dir(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     openat(dir, path, flags, Mode::empty())
 }
@@ -75,16 +75,17 @@ fn remove_files(
     Ok(has_subdirs)
 }
 
-/// Moves the subdirectories of the directory `name` into `top`. Then removes `name` and its files.
+/// Moves the subdirectories of the directory `name` into `top`. They get the names `~1`, `~2` and so on, which
+/// `move_count` counts. Then removes `name` and its files.
 fn flatten_into(top: &OwnedFd, name: &CStr, move_count: &mut u64) -> Result<(), Errno> {
-    let dir = open(top, name)?;
+    let dir = open_dir(top, name)?;
     remove_files(&dir, |subdir| {
         loop {
             *move_count += 1;
             match renameat(&dir, subdir, top, format!("~{move_count}")) {
-                // The name is taken: try the next one.
+                // An entry with this name exists already: try the next number.
                 Err(Errno::NOTDIR | Errno::NOTEMPTY | Errno::EXIST) => {}
-                done => return done,
+                result => return result,
             }
         }
     })?;
@@ -105,11 +106,12 @@ mod tests {
         fs::create_dir(&root).unwrap();
         fs::create_dir(&host).unwrap();
         fs::write(host.join("kept"), "").unwrap();
+        // The first moved directory would get this name.
         fs::write(root.join("~1"), "").unwrap();
-        let mut deepest = open(rustix::fs::CWD, &root).unwrap();
+        let mut deepest = open_dir(rustix::fs::CWD, &root).unwrap();
         for _ in 0..5_000 {
             rustix::fs::mkdirat(&deepest, "d", Mode::RWXU).unwrap();
-            deepest = open(&deepest, "d").unwrap();
+            deepest = open_dir(&deepest, "d").unwrap();
         }
         rustix::fs::symlinkat(&host, &deepest, "link").unwrap();
         symlink(&host, root.join("link")).unwrap();

@@ -1,9 +1,10 @@
 //! [`Turns`]: limits how long clients' requests may occupy the node's thread before Raft and the other actors get their
 //! turn.
 //!
-//! tokio runs ready tasks in the order in which they became ready, so Raft would wait for thousands of requests. After
-//! [`TIME_SLICE`], clients wait until everything else that was ready has run, and then continue in the order in which
-//! they came. In the simulator computing takes no time, so clients never wait.
+//! tokio runs ready tasks in the order in which they became ready, so Raft could wait behind thousands of requests.
+//! Therefore clients run in rounds. When they have used up a round's [`TIME_SLICE`], they wait until all other ready
+//! tasks have run. Then they continue in the order of their arrival. In the simulator computing takes no time, so
+//! clients never wait.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use super::clock::Clock;
 const TIME_SLICE: Duration = Duration::from_millis(10);
 /// How many waiting clients are woken at once. If all clients were woken, each message between actors would wait until
 /// thousands of watchers had been polled. Raft needs several messages for one heartbeat.
-const WOKEN_MAX: usize = 32;
+const WAKE_BATCH_MAX: usize = 32;
 
 /// Shared by all clients of a node. Cheap to clone.
 #[derive(Clone)]
@@ -33,8 +34,9 @@ pub struct Turns {
 struct Round {
     /// How long clients have run in this round.
     time_used: Duration,
+    /// The last ticket that was issued. A ticket is a client's number in the queue.
     last_ticket: u64,
-    /// The clients that wait for the next round, in the order in which they came.
+    /// The clients that wait for the next round, by ticket.
     waiting: BTreeMap<u64, Waker>,
 }
 
@@ -46,7 +48,7 @@ pub struct Turn {
 }
 
 impl Turns {
-    /// Measures time with this clock.
+    /// Creates an empty queue. `clock` measures how long clients run.
     pub fn new(clock: Rc<dyn Clock>) -> Self {
         let round = Rc::default();
         Self { clock, round }
@@ -60,7 +62,7 @@ impl Turns {
         }
     }
 
-    /// Begins the next round after all tasks that are ready now.
+    /// Makes the next round begin after all tasks that are ready now have run.
     fn schedule_next_round(&self) {
         let turns = self.clone();
         tokio::task::spawn_local(async move { turns.begin_next_round() });
@@ -69,10 +71,10 @@ impl Turns {
     fn begin_next_round(&self) {
         let mut round = self.round.borrow_mut();
         round.time_used = Duration::ZERO;
-        let next = round.waiting.values().take(WOKEN_MAX);
+        let next = round.waiting.values().take(WAKE_BATCH_MAX);
         next.for_each(Waker::wake_by_ref);
         if !round.waiting.is_empty() {
-            // Clients that get no time in this round wait for the one after it.
+            // Clients that get no time in this round wait for the following round.
             self.schedule_next_round();
         }
     }
@@ -95,17 +97,18 @@ impl Turn {
             return Poll::Pending;
         }
         let clock = &self.turns.clock;
-        let began = clock.now();
+        let started_at = clock.now();
         let polled = work(cx);
-        self.turns.round.borrow_mut().time_used += clock.now().saturating_sub(began);
+        self.turns.round.borrow_mut().time_used += clock.now().saturating_sub(started_at);
         polled
     }
 
+    /// Returns whether the client must wait. Adds the client to the queue if it must wait, and removes it otherwise.
     fn must_wait(&mut self, waker: &Waker) -> bool {
         let mut round = self.turns.round.borrow_mut();
         // A new client must not overtake those that wait.
-        let are_others_waiting = self.ticket.is_none() && !round.waiting.is_empty();
-        if round.time_used < TIME_SLICE && !are_others_waiting {
+        let would_overtake = self.ticket.is_none() && !round.waiting.is_empty();
+        if round.time_used < TIME_SLICE && !would_overtake {
             if let Some(ticket) = self.ticket.take() {
                 round.waiting.remove(&ticket);
             }
@@ -142,7 +145,7 @@ mod tests {
     use crate::env::clock::SystemClock;
 
     const CLIENTS: usize = 30;
-    const WORK: Duration = Duration::from_millis(2);
+    const WORK_PER_POLL: Duration = Duration::from_millis(2);
 
     #[expect(
         clippy::disallowed_methods,
@@ -152,28 +155,29 @@ mod tests {
     async fn other_tasks_run_between_clients_and_clients_take_turns() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
         let polls_since_other_task = Rc::new(Cell::new(0));
-        let others = polls_since_other_task.clone();
-        let others = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
-            others.set(0);
+        let polls = polls_since_other_task.clone();
+        let other_task = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
+            polls.set(0);
             cx.waker().wake_by_ref();
             Poll::Pending
         }));
-        let served = Rc::new(RefCell::new([0; CLIENTS]));
-        let client = |at: usize| {
-            let (served, polls_since_other_task) = (served.clone(), polls_since_other_task.clone());
+        let poll_counts = Rc::new(RefCell::new([0; CLIENTS]));
+        let client = |index: usize| {
+            let (poll_counts, polls_since_other_task) =
+                (poll_counts.clone(), polls_since_other_task.clone());
             let work = move |cx: &mut Context<'_>| {
-                thread::sleep(WORK);
+                thread::sleep(WORK_PER_POLL);
                 polls_since_other_task.set(polls_since_other_task.get() + 1);
                 assert!(
-                    polls_since_other_task.get() * WORK.as_millis()
-                        <= (TIME_SLICE + WORK).as_millis()
+                    polls_since_other_task.get() * WORK_PER_POLL.as_millis()
+                        <= (TIME_SLICE + WORK_PER_POLL).as_millis()
                 );
-                let mut served = served.borrow_mut();
-                served[at] += 1;
-                let least = served.iter().min().copied().unwrap_or_default();
-                assert!(served[at] <= least + 1, "{served:?}");
+                let mut poll_counts = poll_counts.borrow_mut();
+                poll_counts[index] += 1;
+                let lowest_count = poll_counts.iter().min().copied().unwrap_or_default();
+                assert!(poll_counts[index] <= lowest_count + 1, "{poll_counts:?}");
                 cx.waker().wake_by_ref();
-                if served[at] < 3 {
+                if poll_counts[index] < 3 {
                     return Poll::Pending;
                 }
                 Poll::Ready(())
@@ -181,10 +185,10 @@ mod tests {
             tokio::task::spawn_local(turns.enter().take(poll_fn(work)))
         };
         let clients: Vec<_> = (0..CLIENTS).map(client).collect();
-        for ended in join_all(clients).await {
-            ended.unwrap();
+        for result in join_all(clients).await {
+            result.unwrap();
         }
-        others.abort();
+        other_task.abort();
         assert!(turns.round.borrow().waiting.is_empty());
     }
 
@@ -197,20 +201,20 @@ mod tests {
             let polls_since_other_task = polls_since_other_task.clone();
             let work = async move {
                 polls_since_other_task.set(polls_since_other_task.get() + 1);
-                assert!(polls_since_other_task.get() <= WOKEN_MAX);
+                assert!(polls_since_other_task.get() <= WAKE_BATCH_MAX);
             };
             tokio::task::spawn_local(turns.enter().take(work))
         };
-        let clients: Vec<_> = (0..100 * WOKEN_MAX).map(client).collect();
-        let others = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
+        let clients: Vec<_> = (0..100 * WAKE_BATCH_MAX).map(client).collect();
+        let other_task = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
             polls_since_other_task.set(0);
             cx.waker().wake_by_ref();
             Poll::Pending
         }));
-        for ended in join_all(clients).await {
-            ended.unwrap();
+        for result in join_all(clients).await {
+            result.unwrap();
         }
-        others.abort();
+        other_task.abort();
     }
 
     #[actix::test]

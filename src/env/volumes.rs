@@ -1,8 +1,8 @@
 //! [`VolumeStore`]: pods' volumes as directories on the node, for runtimes that mount paths.
 //!
-//! Rendered files are stored in the run directory, which should be a tmpfs, so that Secrets are never written to a
-//! disk. Each file is replaced by a rename, so a reader sees either the old or the new one; the files of a volume are
-//! not replaced all at once.
+//! The files of ConfigMaps, Secrets and tokens are stored in the run directory, which should be a tmpfs, so that
+//! Secrets are never written to a disk. Each file is replaced by a rename, so a reader sees either the old or the new
+//! file. But the files of a volume are replaced one by one, not all at once.
 
 pub(super) mod beneath;
 mod errors;
@@ -26,7 +26,7 @@ use rustix::fs::statvfs;
 pub use self::errors::{RemoveError, VolumeError};
 use super::trees;
 use crate::agent::bounds::PATH_BYTES_MAX;
-use crate::agent::{File, Mount, MountSource, PodFiles, Supply, Volume, VolumeContent};
+use crate::agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
 
 /// Suffix of a file that is being written. No ConfigMap key can contain it.
 const TEMPORARY_SUFFIX: &str = "~kagero";
@@ -35,27 +35,27 @@ const TEMPORARY_SUFFIX: &str = "~kagero";
 /// container may run as any user.
 const VOLUME_MODE: u32 = 0o755;
 /// Mode of an emptyDir, as in Kubernetes.
-const EMPTY_MODE: u32 = 0o777;
+const EMPTY_DIR_MODE: u32 = 0o777;
 /// Mode bits that are added for the volume's group if the group may write: Kubernetes' `rwMask`, the permission to enter
 /// directories, and the setgid bit, which gives new files the same group.
-const GROUP_WRITES: u32 = 0o2770;
-/// Added for the volume's group on directories that it may only read.
-const GROUP_READS: u32 = 0o2550;
-/// Added for the volume's group on files.
-const GROUP_READS_FILE: u32 = 0o440;
+const GROUP_WRITE_BITS: u32 = 0o2770;
+/// Mode bits that are added to directories that the volume's group may only read.
+const GROUP_READ_DIR_BITS: u32 = 0o2550;
+/// Mode bits that are added to files if the volume has a group.
+const GROUP_READ_FILE_BITS: u32 = 0o440;
 /// Mode of the directories above the volumes. No other user of the node may enter these directories. Containers do not
 /// need to, because each volume is mounted directly into its container.
 pub(super) const CLOSED_MODE: u32 = 0o700;
-/// Mode of the directories above the volumes if containers run as users of the node. They may pass through, but not
-/// list the names of other volumes.
+/// Mode of the directories above the volumes if containers run as ordinary processes of the host. Any user may pass
+/// through these directories, but may not list them.
 pub(super) const PASSABLE_MODE: u32 = 0o711;
 
 /// The directories where a node stores volumes.
 #[derive(Clone, Debug)]
 pub struct VolumeStore {
-    /// In memory.
+    /// The run directory, which is in memory.
     run_dir: PathBuf,
-    /// On disk.
+    /// The data directory, which is on disk.
     data_dir: PathBuf,
     /// Mode of the directories above the volumes.
     parents_mode: u32,
@@ -63,7 +63,7 @@ pub struct VolumeStore {
     /// one, because of `PrivateTmp`, `ProtectHome` or `ProtectSystem`.
     sees_host: bool,
     /// Held while a pod with large files writes them, so that two such pods do not count on the same free space.
-    large_writes: Arc<Mutex<()>>,
+    large_write_lock: Arc<Mutex<()>>,
 }
 
 impl VolumeStore {
@@ -74,14 +74,14 @@ impl VolumeStore {
             data_dir: data_dir.into(),
             parents_mode: CLOSED_MODE,
             sees_host: false,
-            large_writes: Arc::default(),
+            large_write_lock: Arc::default(),
         }
     }
 
     /// Configures the store for containers that run as ordinary processes of this host. The directories above the
     /// volumes get the mode `parents_mode`.
     #[must_use]
-    pub(super) fn of_host(self, parents_mode: u32) -> Self {
+    pub(super) fn for_host_processes(self, parents_mode: u32) -> Self {
         Self {
             parents_mode,
             sees_host: true,
@@ -90,7 +90,7 @@ impl VolumeStore {
     }
 
     /// A pod's directory in memory.
-    pub fn pod_dir(&self, uid: &str) -> PathBuf {
+    pub fn memory_dir(&self, uid: &str) -> PathBuf {
         self.run_dir.join("pods").join(uid)
     }
 
@@ -117,38 +117,38 @@ impl VolumeStore {
             let written = match &volume.content {
                 VolumeContent::Files(files) => {
                     check_paths_inside(files)?;
-                    let path = self.make_parent(&self.pod_dir(uid), volume);
+                    let path = self.make_parent_dirs(&self.memory_dir(uid), volume);
                     path.and_then(|path| {
                         if is_large {
-                            self.replace_large(&path, files, volume.group)
+                            self.replace_large_files(&path, files, volume.group)
                         } else {
                             replace_files(&path, files, volume.group)
                         }
                     })
                 }
                 VolumeContent::Empty { memory } => {
-                    let pod = if *memory {
-                        self.pod_dir(uid)
+                    let pod_dir = if *memory {
+                        self.memory_dir(uid)
                     } else {
                         self.disk_dir(uid)
                     };
-                    let path = self.make_parent(&pod, volume);
+                    let path = self.make_parent_dirs(&pod_dir, volume);
                     path.and_then(|path| {
-                        make_dir_with_group(&path, EMPTY_MODE, GROUP_WRITES, volume.group)
+                        make_dir_with_group(&path, EMPTY_DIR_MODE, GROUP_WRITE_BITS, volume.group)
                     })
                 }
                 VolumeContent::Memory { bytes } => {
-                    self.make_mounted(uid, volume, |path| mounted::memory(path, *bytes))
+                    self.make_mounted(uid, volume, |path| mounted::mount_tmpfs(path, *bytes))
                 }
-                VolumeContent::Nfs { source, options } => {
-                    self.make_mounted(uid, volume, |path| mounted::nfs(path, source, options))
-                }
+                VolumeContent::Nfs { source, options } => self.make_mounted(uid, volume, |path| {
+                    mounted::mount_nfs(path, source, options)
+                }),
                 VolumeContent::Smb {
                     source,
                     options,
                     login,
                 } => self.make_mounted(uid, volume, |path| {
-                    mounted::smb(path, source, options, login.as_ref())
+                    mounted::mount_smb(path, source, options, login.as_ref())
                 }),
                 VolumeContent::Folder { path } => {
                     let path = Path::new(path);
@@ -168,9 +168,14 @@ impl VolumeStore {
     }
 
     /// Like [`replace_files`], but fails if the files would use space that is reserved for pods with small files.
-    fn replace_large(&self, path: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
+    fn replace_large_files(
+        &self,
+        path: &Path,
+        files: &[File],
+        group: Option<u32>,
+    ) -> io::Result<()> {
         let _guard = self
-            .large_writes
+            .large_write_lock
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         reserve::check(&self.run_dir, path, files)?;
@@ -184,28 +189,28 @@ impl VolumeStore {
         volume: &Volume,
         mount: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
-        let path = self.make_parent(&self.pod_dir(uid), volume)?;
+        let path = self.make_parent_dirs(&self.memory_dir(uid), volume)?;
         if !path.is_dir() {
-            make_dir(&path, EMPTY_MODE)?;
+            make_dir(&path, EMPTY_DIR_MODE)?;
         }
         mount(&path)?;
         match volume.content {
             // The file server decides who owns its files.
             VolumeContent::Nfs { .. } | VolumeContent::Smb { .. } => Ok(()),
-            _ => make_dir_with_group(&path, EMPTY_MODE, GROUP_WRITES, volume.group),
+            _ => make_dir_with_group(&path, EMPTY_DIR_MODE, GROUP_WRITE_BITS, volume.group),
         }
     }
 
     /// Creates the directories above a volume. Returns the volume's path.
-    fn make_parent(&self, pod: &Path, volume: &Volume) -> io::Result<PathBuf> {
-        let volumes = pod.join("volumes");
+    fn make_parent_dirs(&self, pod_dir: &Path, volume: &Volume) -> io::Result<PathBuf> {
+        let volumes = pod_dir.join("volumes");
         make_dirs(&volumes, self.parents_mode)?;
         Ok(volumes.join(&volume.name))
     }
 
     /// The path of a volume, in memory or on disk.
     pub fn path(&self, uid: &str, volume: &str) -> PathBuf {
-        let in_memory = self.pod_dir(uid).join("volumes").join(volume);
+        let in_memory = self.memory_dir(uid).join("volumes").join(volume);
         if in_memory.exists() {
             in_memory
         } else {
@@ -235,9 +240,9 @@ impl VolumeStore {
     /// Creates the folder of a PersistentVolume, unless it exists, and returns its path. `size` limits its content, in
     /// bytes.
     pub async fn make_folder(&self, name: &str, size: Option<u64>) -> Result<String, VolumeError> {
-        let (parent, mode) = (self.data_dir.join(folder::STORAGE_DIR), self.parents_mode);
+        let (dir, mode) = (self.data_dir.join(folder::STORAGE_DIR), self.parents_mode);
         let folder = name.to_owned();
-        let path = run_blocking(move || folder::make(&parent, &folder, mode, size)).await;
+        let path = run_blocking(move || folder::make(&dir, &folder, mode, size)).await;
         path.map_err(|error| VolumeError::Write {
             volume: name.to_owned(),
             reason: error.to_string(),
@@ -259,13 +264,13 @@ impl VolumeStore {
     /// Unmounts all volumes, so that the node's directories can be removed. Removing a mounted volume of a file server
     /// would delete the server's files.
     pub async fn unmount_all(&self) -> Result<(), RemoveError> {
-        let (dir, pods) = (
+        let (dir, pods_dir) = (
             self.data_dir.join(folder::STORAGE_DIR),
             self.run_dir.join("pods"),
         );
         let unmounted = run_blocking(move || {
-            for pod in fs::read_dir(pods).into_iter().flatten() {
-                mounted::unmount_all(&pod?.path().join("volumes"))?;
+            for pod_dir in fs::read_dir(pods_dir).into_iter().flatten() {
+                mounted::unmount_all(&pod_dir?.path().join("volumes"))?;
             }
             sized::unmount_all(&dir)
         });
@@ -273,8 +278,8 @@ impl VolumeStore {
         unmounted.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
-    /// The free space on the disk, and the space that the pods' emptyDirs use.
-    pub async fn measure(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
+    /// Returns the disk's capacity and free space, and the space that each pod's emptyDirs use on the disk, by pod UID.
+    pub async fn measure(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {
         let (store, uids) = (self.clone(), uids.to_vec());
         run_blocking(move || {
             let disk = statvfs(&store.data_dir).ok().map(|disk| Supply {
@@ -287,19 +292,19 @@ impl VolumeStore {
                     let name = volume.file_name().to_string_lossy().into_owned();
                     (name, trees::size(&volume.path()))
                 });
-                PodFiles {
+                PodDiskUse {
                     volumes: volumes.collect(),
-                    ..PodFiles::default()
+                    ..PodDiskUse::default()
                 }
             };
-            let all = uids.iter().map(|uid| (uid.clone(), measure_pod(uid)));
-            (disk, all.collect())
+            let usage_by_pod = uids.iter().map(|uid| (uid.clone(), measure_pod(uid)));
+            (disk, usage_by_pod.collect())
         })
         .await
     }
 
     fn remove_blocking(&self, uid: &str) -> Result<(), RemoveError> {
-        for dir in [self.pod_dir(uid), self.disk_dir(uid)] {
+        for dir in [self.memory_dir(uid), self.disk_dir(uid)] {
             let remove_error = |error| RemoveError::Engine(format!("{}: {error}", dir.display()));
             mounted::unmount_all(&dir.join("volumes")).map_err(remove_error)?;
             trees::remove(&dir).map_err(remove_error)?;
@@ -312,7 +317,7 @@ impl VolumeStore {
 /// Raft.
 #[expect(
     clippy::disallowed_methods,
-    reason = "no simulation has volumes of the host"
+    reason = "simulations do not use the host's file system"
 )]
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -343,6 +348,7 @@ pub(super) fn make_dirs(path: &Path, mode: u32) -> io::Result<()> {
         .try_for_each(|dir| make_dir(dir, mode))
 }
 
+/// Fails if the path of a file could lead out of its volume.
 fn check_paths_inside(files: &[File]) -> Result<(), VolumeError> {
     for file in files {
         let mut parts = Path::new(&file.path).components();
@@ -375,8 +381,9 @@ fn set_group(path: &Path, group: u32) -> io::Result<()> {
     })
 }
 
+/// Writes `files` below `root`, and removes all other files there.
 fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
-    make_dir_with_group(root, VOLUME_MODE, GROUP_READS, group)?;
+    make_dir_with_group(root, VOLUME_MODE, GROUP_READ_DIR_BITS, group)?;
     let mut current_paths = BTreeSet::new();
     for file in files {
         let path = root.join(&file.path);
@@ -384,7 +391,7 @@ fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<
         let mut dir = root.to_path_buf();
         for part in parent.into_iter().flat_map(Path::components) {
             dir.push(part);
-            make_dir_with_group(&dir, VOLUME_MODE, GROUP_READS, group)?;
+            make_dir_with_group(&dir, VOLUME_MODE, GROUP_READ_DIR_BITS, group)?;
         }
         let mut name = path.clone().into_os_string();
         name.push(TEMPORARY_SUFFIX);
@@ -392,7 +399,7 @@ fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<
         let written = write_file(&temporary, file, group);
         let renamed = written.and_then(|()| fs::rename(&temporary, &path));
         if renamed.is_err() {
-            // Remove the incomplete file: if the disk is full, it would take space from others.
+            // Remove the incomplete file: if the disk is full, the file would take space from other pods.
             let _ = fs::remove_file(&temporary);
         }
         renamed?;
@@ -414,7 +421,7 @@ fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
     let mut mode = file.mode;
     if let Some(group) = group {
         set_group(path, group)?;
-        mode |= GROUP_READS_FILE;
+        mode |= GROUP_READ_FILE_BITS;
     }
     out.set_permissions(fs::Permissions::from_mode(mode))
 }

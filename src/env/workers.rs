@@ -1,5 +1,5 @@
-//! [`Workers`]: threads for computations that take long. Also [`contain`], which keeps a panic in a request from ending
-//! the process.
+//! [`WorkerThreads`]: a thread pool for long computations. The module also has [`catch_panic`], which keeps a panic in
+//! a request from ending the process.
 //!
 //! All actors of a node share one thread with Raft's heartbeats. A long computation on that thread would delay other
 //! clients and cause an election. Short computations stay on that thread, because moving them costs more than it saves.
@@ -19,14 +19,14 @@ use tokio::sync::oneshot;
 
 use crate::resource::Status;
 
-/// Computations on at least this many bytes run on another thread. They take about 1 ms, some 100 times the cost of
-/// handing them over.
+/// Computations on at least this many bytes run on another thread. A computation of this size takes about 1 ms, which
+/// is about 100 times the cost of passing it to another thread.
 pub const LONG_BYTES_MIN: usize = 32 << 10;
 /// The minimum number of threads, even with one processor, so that one slow computation does not block all others.
 const THREADS_MIN: usize = 2;
 /// The maximum number of threads. It is low because the allocator keeps some memory for each thread.
 const THREADS_MAX: usize = 4;
-/// Parsers and planners recurse up to 128 levels deep; the main thread has a stack of the same size.
+/// The stack size of each thread, the same as the main thread's. Parsers and planners recurse up to 128 levels deep.
 const STACK_BYTES: usize = 8 << 20;
 /// Niceness of the threads, so that Raft's thread goes first when processors are scarce.
 const NICENESS: i32 = 10;
@@ -46,53 +46,56 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Runs computations. Clones share the threads. The threads are started up front, because creating one later may fail.
 #[derive(Clone, Debug, Default)]
-pub struct Workers(Option<Arc<Sender<Job>>>);
+pub struct WorkerThreads(Option<Arc<Sender<Job>>>);
 
 thread_local! {
-    static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread is inside `catch_panic`.
+    static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes every panic end the process, except in [`contain`]. Without this, tokio would only end the task that panicked,
-/// and the node would go on with a broken invariant. In a build with debug assertions a panic in [`contain`] ends the
+/// Makes every panic end the process, except in [`catch_panic`]. Without this, tokio would only end the task that panicked,
+/// and the node would go on with a broken invariant. In a build with debug assertions a panic in [`catch_panic`] ends the
 /// process too, so that tests notice it.
 pub fn stop_on_panic() {
-    let report = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
-        if !IS_CONTAINED.get() || cfg!(debug_assertions) {
+        default_hook(panic);
+        if !IS_CATCHING.get() || cfg!(debug_assertions) {
             std::process::abort();
         }
     }));
 }
 
 /// Runs a computation, and returns an error if it panics.
-pub fn contain<T>(job: impl FnOnce() -> T) -> Result<T, Panicked> {
-    let was_contained = IS_CONTAINED.replace(true);
-    // Unwind-safe, because such a computation only reads shared data; what it has half built is dropped.
+pub fn catch_panic<T>(job: impl FnOnce() -> T) -> Result<T, Panicked> {
+    let was_catching = IS_CATCHING.replace(true);
+    // Unwind-safe, because such a computation does not change shared data, and its partial results are dropped.
     let result = catch_unwind(AssertUnwindSafe(job));
-    IS_CONTAINED.set(was_contained);
-    result.map_err(panicked)
+    IS_CATCHING.set(was_catching);
+    result.map_err(error_or_resume)
 }
 
 /// Polls a future, and ends it with an error if it panics.
-pub async fn contain_future<F: Future>(future: F) -> Result<F::Output, Panicked> {
+pub async fn catch_panic_async<F: Future>(future: F) -> Result<F::Output, Panicked> {
     let mut future = pin!(future);
-    let poll = |cx: &mut Context<'_>| match contain(|| future.as_mut().poll(cx)) {
+    let poll = |cx: &mut Context<'_>| match catch_panic(|| future.as_mut().poll(cx)) {
         Ok(polled) => polled.map(Ok),
         Err(panicked) => Poll::Ready(Err(panicked)),
     };
     poll_fn(poll).await
 }
 
-fn panicked(payload: Box<dyn Any + Send>) -> Panicked {
+/// Converts a caught panic to an error. In a build with debug assertions, resumes the panic instead.
+fn error_or_resume(payload: Box<dyn Any + Send>) -> Panicked {
     if cfg!(debug_assertions) {
         resume_unwind(payload);
     }
     Panicked
 }
 
-impl Workers {
-    /// Runs everything at once on the caller's thread. For simulations, which must be repeatable.
+impl WorkerThreads {
+    /// Starts no threads: each computation runs immediately on the caller's thread. For simulations, which must be
+    /// repeatable.
     pub fn none() -> Self {
         Self(None)
     }
@@ -102,7 +105,7 @@ impl Workers {
         Self(Some(Arc::new(start_threads())))
     }
 
-    /// Returns new `Workers` with their own threads, so that their computations do not wait for those of `self`.
+    /// Returns new `WorkerThreads` with their own threads, so that their computations do not wait for those of `self`.
     #[must_use]
     pub fn separate_pool(&self) -> Self {
         Self(self.0.as_ref().map(|_| Arc::new(start_threads())))
@@ -115,13 +118,13 @@ impl Workers {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Panicked> {
         let Some(jobs) = self.0.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
-            return contain(job);
+            return catch_panic(job);
         };
         let (result_sender, result) = oneshot::channel();
         let job = move || {
             // The client may have disconnected; then nobody needs the result.
             if !result_sender.is_closed() {
-                drop(result_sender.send(contain(job)));
+                drop(result_sender.send(catch_panic(job)));
             }
         };
         let sent = jobs.send(Box::new(job));
@@ -130,7 +133,7 @@ impl Workers {
         result.await.unwrap_or(Err(Panicked))
     }
 
-    /// Drops a value that may be large, on another thread if there are any.
+    /// Drops a value that may be large, on one of the pool's threads if it has any.
     pub fn discard<T: Send + 'static>(&self, value: T) {
         if let Some(jobs) = &self.0 {
             let sent = jobs.send(Box::new(move || drop(value)));
@@ -139,7 +142,7 @@ impl Workers {
     }
 }
 
-/// Starts the threads.
+/// Starts the threads, and returns the sender for their job queue.
 fn start_threads() -> Sender<Job> {
     let (jobs, queue) = channel();
     let queue = Arc::new(Mutex::new(queue));
@@ -178,7 +181,7 @@ mod tests {
     async fn long_work_runs_on_another_thread() {
         let test_thread = thread::current().id();
         let thread_id = || thread::current().id();
-        let workers = Workers::with_threads();
+        let workers = WorkerThreads::with_threads();
         assert_eq!(
             workers.run(LONG_BYTES_MIN - 1, thread_id).await,
             Ok(test_thread)
@@ -187,36 +190,39 @@ mod tests {
             workers.run(LONG_BYTES_MIN, thread_id).await,
             Ok(test_thread)
         );
-        let none = Workers::none();
-        assert_eq!(none.run(LONG_BYTES_MIN, thread_id).await, Ok(test_thread));
+        let no_threads = WorkerThreads::none();
+        assert_eq!(
+            no_threads.run(LONG_BYTES_MIN, thread_id).await,
+            Ok(test_thread)
+        );
     }
 
     #[test]
-    fn a_contained_panic_propagates_only_with_debug_assertions() {
-        let broken = || contain(|| -> () { panic!("broken") });
+    fn a_caught_panic_propagates_only_with_debug_assertions() {
+        let catch_test_panic = || catch_panic(|| -> () { panic!("broken") });
         if cfg!(debug_assertions) {
-            assert!(catch_unwind(broken).is_err());
+            assert!(catch_unwind(catch_test_panic).is_err());
         } else {
-            assert_eq!(broken(), Err(Panicked));
+            assert_eq!(catch_test_panic(), Err(Panicked));
         }
-        assert!(!IS_CONTAINED.get());
+        assert!(!IS_CATCHING.get());
     }
 
     #[tokio::test]
-    async fn a_future_is_contained_whenever_it_is_polled() {
-        let breaks_later = async {
+    async fn a_panic_is_caught_in_any_poll_of_a_future() {
+        let panics_later = async {
             tokio::task::yield_now().await;
-            assert!(IS_CONTAINED.get());
+            assert!(IS_CATCHING.get());
             panic!("broken")
         };
-        let contained = contain_future::<_>(breaks_later);
-        let ended = AssertUnwindSafe(contained).catch_unwind().await;
+        let catching = catch_panic_async::<_>(panics_later);
+        let result = AssertUnwindSafe(catching).catch_unwind().await;
         if cfg!(debug_assertions) {
-            assert!(ended.is_err());
+            assert!(result.is_err());
         } else {
-            assert_eq!(ended.unwrap(), Err::<(), _>(Panicked));
+            assert_eq!(result.unwrap(), Err::<(), _>(Panicked));
         }
-        assert!(!IS_CONTAINED.get());
-        assert_eq!(contain_future(async { 1 }).await, Ok(1));
+        assert!(!IS_CATCHING.get());
+        assert_eq!(catch_panic_async(async { 1 }).await, Ok(1));
     }
 }

@@ -7,7 +7,7 @@ use super::failure;
 use crate::resource::Status;
 use crate::resource::limits::ACCEPT_BYTES_MAX;
 
-/// The form of an object or a list in an answer.
+/// The form in which a response shows an object or a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// The stored object.
@@ -15,19 +15,20 @@ pub(super) enum Form {
     /// A `meta.k8s.io/v1 Table`.
     Table,
     /// A `meta.k8s.io/v1 PartialObjectMetadata` or its list.
-    Partial,
+    PartialMetadata,
 }
 
-/// The form of the answers at `/api` and `/apis`.
+/// The form of the responses at `/api` and `/apis`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Discovery {
+pub(super) enum DiscoveryForm {
     /// `APIVersions` or `APIGroupList`.
     Legacy,
     /// `APIGroupDiscoveryList` of this version of `apidiscovery.k8s.io`.
     Aggregated(&'static str),
 }
 
-/// One clause of an `Accept` header.
+/// One of the comma-separated parts of an `Accept` header, such as `application/json;as=Table;g=meta.k8s.io;v=v1`. The
+/// parameters `as`, `g` and `v` name the kind, group and version that the client wants.
 struct Clause<'a> {
     media_type: &'a str,
     parameters: Vec<(&'a str, &'a str)>,
@@ -63,7 +64,7 @@ fn clauses(accept: &str) -> Result<impl Iterator<Item = Clause<'_>>, Status> {
     Ok(accept.split(',').map(Clause::parse))
 }
 
-/// The form of an object, a list or a watch.
+/// Selects the form of an object, a list or a watch.
 pub(super) fn form(accept: &str) -> Result<Form, Status> {
     if accept.trim().is_empty() {
         return Ok(Form::Object);
@@ -74,15 +75,16 @@ pub(super) fn form(accept: &str) -> Result<Form, Status> {
             "" => Some(Form::Object),
             "Table" if is_meta_v1(&clause) => Some(Form::Table),
             "PartialObjectMetadata" | "PartialObjectMetadataList" if is_meta_v1(&clause) => {
-                Some(Form::Partial)
+                Some(Form::PartialMetadata)
             }
             _ => None,
         })
         .ok_or_else(failure::not_acceptable)
 }
 
-/// Checks that a client accepts plain JSON. Responses that are computed and not stored exist only in this format.
-pub(super) fn json(accept: &str) -> Result<(), Status> {
+/// Checks that a client accepts plain JSON. Objects that are never stored, such as reviews, are only served in this
+/// format.
+pub(super) fn require_json(accept: &str) -> Result<(), Status> {
     let mut clauses = clauses(accept)?;
     if accept.trim().is_empty() || clauses.any(|c| c.is_json() && c.parameter("as").is_empty()) {
         return Ok(());
@@ -94,18 +96,18 @@ fn is_meta_v1(clause: &Clause<'_>) -> bool {
     clause.parameter("g") == "meta.k8s.io" && clause.parameter("v") == "v1"
 }
 
-/// The form of the answers at `/api` and `/apis`.
-pub(super) fn discovery(accept: &str) -> Result<Discovery, Status> {
+/// Selects the form of the responses at `/api` and `/apis`.
+pub(super) fn discovery(accept: &str) -> Result<DiscoveryForm, Status> {
     if accept.trim().is_empty() {
-        return Ok(Discovery::Legacy);
+        return Ok(DiscoveryForm::Legacy);
     }
     clauses(accept)?
         .filter(Clause::is_json)
         .find_map(
             |clause| match (clause.parameter("as"), clause.parameter("v")) {
-                ("", _) => Some(Discovery::Legacy),
-                ("APIGroupDiscoveryList", "v2") => Some(Discovery::Aggregated("v2")),
-                ("APIGroupDiscoveryList", "v2beta1") => Some(Discovery::Aggregated("v2beta1")),
+                ("", _) => Some(DiscoveryForm::Legacy),
+                ("APIGroupDiscoveryList", "v2") => Some(DiscoveryForm::Aggregated("v2")),
+                ("APIGroupDiscoveryList", "v2beta1") => Some(DiscoveryForm::Aggregated("v2beta1")),
                 _ => None,
             },
         )
@@ -113,7 +115,7 @@ pub(super) fn discovery(accept: &str) -> Result<Discovery, Status> {
 }
 
 /// Whether a client wants the OpenAPI v2 document in protobuf instead of JSON. The protobuf media type has two names.
-pub(super) fn openapi_protobuf(accept: &str) -> Result<bool, Status> {
+pub(super) fn wants_openapi_protobuf(accept: &str) -> Result<bool, Status> {
     if accept.trim().is_empty() {
         return Ok(false);
     }
@@ -133,10 +135,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_clause_that_can_be_served_wins() {
-        let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,\
+    fn the_first_clause_that_can_be_served_is_used() {
+        let kubectl_header = "application/json;as=Table;v=v1;g=meta.k8s.io,\
                        application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
-        assert_eq!(form(kubectl).unwrap(), Form::Table);
+        assert_eq!(form(kubectl_header).unwrap(), Form::Table);
         assert_eq!(
             form("application/vnd.kubernetes.protobuf, */*").unwrap(),
             Form::Object
@@ -146,7 +148,7 @@ mod tests {
             Form::Object
         );
         let partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-        assert_eq!(form(partial).unwrap(), Form::Partial);
+        assert_eq!(form(partial).unwrap(), Form::PartialMetadata);
         assert_eq!(form("").unwrap(), Form::Object);
     }
 
@@ -158,8 +160,14 @@ mod tests {
 
     #[test]
     fn discovery_is_aggregated_only_when_asked() {
-        let old = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,application/json";
-        assert_eq!(discovery(old).unwrap(), Discovery::Aggregated("v2beta1"));
-        assert_eq!(discovery("application/json").unwrap(), Discovery::Legacy);
+        let beta_header = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,application/json";
+        assert_eq!(
+            discovery(beta_header).unwrap(),
+            DiscoveryForm::Aggregated("v2beta1")
+        );
+        assert_eq!(
+            discovery("application/json").unwrap(),
+            DiscoveryForm::Legacy
+        );
     }
 }

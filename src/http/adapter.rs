@@ -1,6 +1,7 @@
 //! Passes hyper's requests to the actix-web application, and its responses back to hyper.
 //!
-//! hyper and actix-web use different versions of the crate `http`, so the heads are copied. Bodies are not copied.
+//! hyper and actix-web use different versions of the crate `http`, so the heads (method, URI, status and headers) are
+//! copied. Bodies are not copied.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -24,7 +25,7 @@ use hyper::{Request, Response, StatusCode, header};
 
 use super::answer;
 use super::budget::SMALL_TEXT_BYTES;
-use super::connection::WriteLimit;
+use super::connection::SharedWriteTimeout;
 use super::connections::InProgress;
 use super::route;
 use super::upgrade::Upgrade;
@@ -47,7 +48,7 @@ pub(super) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
     peer: &Remote,
-    (limit, upgrade): (WriteLimit, Upgrade),
+    (write_timeout, upgrade): (SharedWriteTimeout, Upgrade),
     in_progress: InProgress,
 ) -> Response<ResponseBody> {
     let has_unread_body = Rc::new(Cell::new(false));
@@ -57,7 +58,7 @@ pub(super) async fn answer(
             if let Some(certificate) = &peer.certificate {
                 request.extensions_mut().insert(certificate.clone());
             }
-            request.extensions_mut().insert(limit);
+            request.extensions_mut().insert(write_timeout);
             request.extensions_mut().insert(upgrade);
             match application.call(request).await {
                 Ok(answer) => answer.into_parts().1,
@@ -76,7 +77,7 @@ pub(super) async fn answer(
     response
 }
 
-/// Converts a request. `has_unread_body` is true while a part of the body has not been read.
+/// Converts a request. The flag `has_unread_body` is set as long as a part of the body has not been read.
 fn to_actix_request(
     request: Request<Incoming>,
     has_unread_body: &Rc<Cell<bool>>,
@@ -96,7 +97,7 @@ fn to_actix_request(
     } else {
         has_unread_body.set(true);
         let has_unread_body = has_unread_body.clone();
-        let payload: BoxedPayloadStream = Box::pin(Chunks {
+        let payload: BoxedPayloadStream = Box::pin(RequestBodyStream {
             body,
             has_unread_body,
         });
@@ -125,27 +126,27 @@ fn to_hyper_response(answer: HttpResponse, in_progress: InProgress) -> Response<
     let (head, body) = answer.into_parts();
     let mut response = Response::new(ResponseBody {
         body,
-        rest: Bytes::new(),
+        unsent: Bytes::new(),
         _in_progress: in_progress,
     });
-    let expectation = "both versions of `http` accept the same values";
-    *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(expectation);
+    let why_valid = "both versions of `http` accept the same values";
+    *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(why_valid);
     let headers = response.headers_mut();
     for (name, value) in head.headers() {
-        let name = header::HeaderName::from_bytes(name.as_str().as_bytes()).expect(expectation);
-        let value = header::HeaderValue::from_bytes(value.as_bytes()).expect(expectation);
+        let name = header::HeaderName::from_bytes(name.as_str().as_bytes()).expect(why_valid);
+        let value = header::HeaderValue::from_bytes(value.as_bytes()).expect(why_valid);
         headers.append(name, value);
     }
     response
 }
 
 /// A request's body in the form that actix-web reads.
-struct Chunks {
+struct RequestBodyStream {
     body: Incoming,
     has_unread_body: Rc<Cell<bool>>,
 }
 
-impl Stream for Chunks {
+impl Stream for RequestBodyStream {
     type Item = Result<Bytes, PayloadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -157,23 +158,23 @@ impl Stream for Chunks {
             let Some(frame) = frame else {
                 return Poll::Ready(None);
             };
-            let cut_short = |error| PayloadError::Incomplete(Some(io::Error::other(error)));
+            let incomplete_error = |error| PayloadError::Incomplete(Some(io::Error::other(error)));
             match frame.map(Frame::into_data) {
                 Ok(Ok(chunk)) => return Poll::Ready(Some(Ok(chunk))),
                 // Trailers are ignored.
                 Ok(Err(_)) => {}
-                Err(error) => return Poll::Ready(Some(Err(cut_short(error)))),
+                Err(error) => return Poll::Ready(Some(Err(incomplete_error(error)))),
             }
         }
     }
 }
 
-/// An answer's body in the form that hyper reads.
+/// A response's body in the form that hyper reads.
 pub(super) struct ResponseBody {
     body: BoxBody,
-    /// The part of a long chunk that hyper has not got yet. Without TLS, hyper copies each chunk that it gets, and
-    /// `budget.rs` does not count that copy.
-    rest: Bytes,
+    /// The part of a long chunk that was not passed to hyper yet. Long chunks are passed in small pieces, because
+    /// without TLS, hyper copies what it gets, and the memory limits in `budget.rs` do not count that copy.
+    unsent: Bytes,
     _in_progress: InProgress,
 }
 
@@ -185,24 +186,24 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if self.rest.is_empty() {
+        if self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.body).poll_next(cx)) {
-                Some(Ok(chunk)) => self.rest = chunk,
-                // actix-web's errors cannot be sent to other threads, as hyper's type requires, so only the text is kept.
+                Some(Ok(chunk)) => self.unsent = chunk,
+                // hyper requires errors that are `Send`. actix-web's errors are not, so only their text is kept.
                 Some(Err(error)) => return Poll::Ready(Some(Err(error.to_string().into()))),
                 None => return Poll::Ready(None),
             }
         }
-        let piece = if self.rest.len() > SMALL_TEXT_BYTES {
-            self.rest.split_to(SMALL_TEXT_BYTES)
+        let piece = if self.unsent.len() > SMALL_TEXT_BYTES {
+            self.unsent.split_to(SMALL_TEXT_BYTES)
         } else {
-            std::mem::take(&mut self.rest)
+            std::mem::take(&mut self.unsent)
         };
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.size().is_eof()
+        self.unsent.is_empty() && self.body.size().is_eof()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -224,10 +225,10 @@ mod tests {
     use crate::http::connections::Connections;
 
     #[actix::test]
-    async fn hyper_gets_a_long_answer_in_pieces() {
-        let (slot, _) = Connections::new(1).enter(Ipv4Addr::LOCALHOST.into());
-        let long = answer::json(vec![b'1'; SMALL_TEXT_BYTES + 1]);
-        let mut body = to_hyper_response(long, slot.activity().begin()).into_body();
+    async fn hyper_gets_a_long_response_in_pieces() {
+        let (slot, _) = Connections::new(1).add(Ipv4Addr::LOCALHOST.into());
+        let long_response = answer::json(vec![b'1'; SMALL_TEXT_BYTES + 1]);
+        let mut body = to_hyper_response(long_response, slot.activity().begin()).into_body();
         for length in [SMALL_TEXT_BYTES, 1] {
             assert!(!body.is_end_stream());
             let frame = body.frame().await.unwrap().unwrap();

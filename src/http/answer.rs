@@ -1,4 +1,4 @@
-//! Builds responses in the form of Kubernetes: `Status` bodies, and `Warning` and `Retry-After` headers.
+//! Builds responses as Kubernetes does, with `Status` bodies, and `Warning` and `Retry-After` headers.
 
 use actix_web::body::SizedStream;
 use actix_web::http::StatusCode;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::stream;
 use serde_json::Value;
 
-use super::budget::Answers;
+use super::budget::MemoryBudget;
 use super::text::Pieces;
 use crate::resource::request::Annotations;
 use crate::resource::{Reply, Status};
@@ -30,18 +30,19 @@ pub(super) fn in_pieces(text: Pieces) -> HttpResponse {
     with_pieces(HttpResponse::Ok().content_type("application/json"), text)
 }
 
-/// Sets a body that may have many megabytes, such as an OpenAPI document. The connection would copy a body that it gets
-/// in one piece. Fails if clients have too many texts that they have not read yet.
-pub(super) fn large(
+/// Builds a response whose body may have many megabytes, such as an OpenAPI document. The body is passed on in pieces,
+/// because the connection would copy a body that it gets as a whole. Fails if unread responses already use too much
+/// memory.
+pub(super) fn with_large_body(
     builder: &mut HttpResponseBuilder,
     body: Bytes,
-    answers: &Answers,
+    budget: &MemoryBudget,
 ) -> Result<HttpResponse, Status> {
-    Ok(with_pieces(builder, answers.keep(body)?.into()))
+    Ok(with_pieces(builder, budget.hold_text(body)?.into()))
 }
 
 fn with_pieces(builder: &mut HttpResponseBuilder, mut text: Pieces) -> HttpResponse {
-    if let Some(text) = text.single() {
+    if let Some(text) = text.take_if_single() {
         return builder.body(text);
     }
     let bytes = text.len() as u64;
@@ -61,16 +62,20 @@ pub(super) fn text(body: impl Into<Bytes>) -> HttpResponse {
         .body(body.into())
 }
 
-/// Converts the reply of a write to a response. `more_warnings` are sent before the reply's own warnings.
-pub(super) fn reply(reply: Reply, more_warnings: Vec<String>, answers: &Answers) -> HttpResponse {
-    let Ok(body) = answers.keep(reply.body) else {
+/// Converts the reply of a write to a response. `extra_warnings` are sent before the reply's own warnings.
+pub(super) fn reply(
+    reply: Reply,
+    extra_warnings: Vec<String>,
+    budget: &MemoryBudget,
+) -> HttpResponse {
+    let Ok(body) = budget.hold_text(reply.body) else {
         // Not 429, because clients would repeat the write.
         let message = "the write succeeded, but too many large answers of this node were not read by their clients yet: \
             read the object to see the result";
         return failure(&Status::timeout(message));
     };
-    let mut builder = HttpResponse::build(code(reply.code));
-    let warnings = more_warnings.iter().chain(&reply.warnings);
+    let mut builder = HttpResponse::build(status_code(reply.code));
+    let warnings = extra_warnings.iter().chain(&reply.warnings);
     for warning in warnings.take(WARNINGS_MAX) {
         builder.append_header((header::WARNING, warning_value(warning)));
     }
@@ -90,12 +95,12 @@ fn with_annotations(mut answer: HttpResponse, annotations: Annotations) -> HttpR
 
 /// An error, with its `Status` as the body.
 pub(super) fn failure(status: &Status) -> HttpResponse {
-    failure_with(status, status.to_json())
+    failure_with_body(status, status.to_json())
 }
 
 /// An error response whose body has more fields than the `Status`.
-pub(super) fn failure_with(status: &Status, body: Value) -> HttpResponse {
-    let mut builder = HttpResponse::build(code(status.code));
+pub(super) fn failure_with_body(status: &Status, body: Value) -> HttpResponse {
+    let mut builder = HttpResponse::build(status_code(status.code));
     if let Some(seconds) = retry_after(status, &body) {
         builder.insert_header((header::RETRY_AFTER, seconds));
     }
@@ -105,7 +110,7 @@ pub(super) fn failure_with(status: &Status, body: Value) -> HttpResponse {
     with_annotations(answer, status.annotations.clone())
 }
 
-/// The fields of a `Status` and of its details, in the order that Kubernetes writes them. Users are used to this order,
+/// The fields of a `Status` and of its details, in the order that Kubernetes writes them. People expect this order,
 /// and some clients compare the text.
 const STATUS_FIELDS: [&str; 8] = [
     "kind",
@@ -140,7 +145,7 @@ fn serialize_in_order(object: &Value, fields: &[&str]) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-fn code(code: u16) -> StatusCode {
+fn status_code(code: u16) -> StatusCode {
     StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
@@ -151,7 +156,8 @@ fn retry_after(status: &Status, body: &Value) -> Option<u64> {
     seconds.or_else(|| (status.code == 429).then_some(1))
 }
 
-/// The value `299 - "text"` (RFC 7234, 5.5), with quotes escaped and control characters replaced.
+/// The value of a `Warning` header: `299 - "text"` (RFC 7234, 5.5), with quotes escaped and control characters
+/// replaced.
 fn warning_value(text: &str) -> HeaderValue {
     let mut quoted = String::from("299 - \"");
     for c in text.chars() {
@@ -166,7 +172,7 @@ fn warning_value(text: &str) -> HeaderValue {
     }
     quoted.push('"');
     HeaderValue::from_bytes(quoted.as_bytes())
-        .expect("a header may hold any bytes but control characters, which were replaced")
+        .expect("only control characters are invalid in a header, and they were replaced")
 }
 
 /// The annotations that admission policies and webhooks add to the audit record of a request.
@@ -179,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_stay_one_quoted_line() {
+    fn a_warning_becomes_one_quoted_line_of_limited_length() {
         let value = warning_value("unknown field \"spec.x\"\nand\\more");
         let expected = r#"299 - "unknown field \"spec.x\" and\\more""#;
         assert_eq!(value.as_bytes(), expected.as_bytes());

@@ -11,7 +11,7 @@ use actix_web::{
 
 use super::context::Context;
 use super::identity::Identity;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use super::route::OriginalUri;
 use super::state::State;
 use super::{
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::resource::Status;
 
-/// Creates the application for a node's actors.
+/// Creates the application. `state` connects the handlers to the node's actors.
 pub fn app(
     state: State,
 ) -> App<
@@ -31,11 +31,11 @@ pub fn app(
         InitError = (),
     >,
 > {
-    application(web::Data::new(Context::new(state)))
+    app_with_context(web::Data::new(Context::new(state)))
 }
 
 /// Like [`app`], with a context that the caller shares.
-pub(super) fn application(
+pub(super) fn app_with_context(
     context: web::Data<Context>,
 ) -> App<
     impl ServiceFactory<
@@ -51,17 +51,18 @@ pub(super) fn application(
         .configure(routes)
         .default_service(web::to(not_found))
         .wrap(from_fn(rights::admit))
-        .wrap(from_fn(observe))
+        .wrap(from_fn(record_request))
         .wrap(NormalizePath::new(TrailingSlash::Trim))
         .wrap(from_fn(save_original_uri))
 }
 
+/// Stores the URI in the request before `NormalizePath` changes the URI.
 async fn save_original_uri<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
-    let target = OriginalUri(request.uri().clone());
-    request.extensions_mut().insert(target);
+    let original_uri = OriginalUri(request.uri().clone());
+    request.extensions_mut().insert(original_uri);
     next.call(request).await
 }
 
@@ -73,16 +74,16 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(get("/livez", health::live).route(web::head().to(health::live)))
         .service(get("/readyz", health::ready).route(web::head().to(health::ready)))
         .service(get("/metrics", health::metrics))
-        .service(get("/kagero/v1/status", health::cluster))
+        .service(get("/kagero/v1/status", health::cluster_status))
         .service(
             web::resource("/kagero/v1/recovery")
                 .route(web::post().to(recovery::recover))
-                .default_service(web::to(not_allowed)),
+                .default_service(web::to(method_not_allowed)),
         )
         .service(
             web::resource("/kagero/v1/evictions")
                 .route(web::post().to(eviction::evict))
-                .default_service(web::to(not_allowed)),
+                .default_service(web::to(method_not_allowed)),
         )
         .service(get("/.well-known/openid-configuration", tokens::discovery))
         .service(get("/openid/v1/jwks", tokens::keys))
@@ -104,10 +105,10 @@ where
 {
     web::resource(path)
         .route(web::get().to(handler))
-        .default_service(web::to(not_allowed))
+        .default_service(web::to(method_not_allowed))
 }
 
-async fn not_allowed() -> HttpResponse {
+async fn method_not_allowed() -> HttpResponse {
     answer::failure(&Status::method_not_allowed())
 }
 
@@ -115,27 +116,27 @@ async fn not_found(request: HttpRequest) -> HttpResponse {
     answer::failure(&Status::unknown_resource(request.path()))
 }
 
-/// Counts, measures and logs each request.
-async fn observe<B: MessageBody>(
+/// Records each request in the metrics, the log and the audit log. Also adds the flow control headers to the response.
+async fn record_request<B: MessageBody>(
     context: web::Data<Context>,
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
     let started = context.now();
     let mut response = next.call(request).await?;
-    let took = context.now().saturating_sub(started);
+    let elapsed = context.now().saturating_sub(started);
     let request = response.request();
-    let label = Label::of(request);
+    let label = RequestLabels::of(request);
     let code = response.status().as_u16();
-    context.metrics.count(label, code, took);
-    log(request, code, took);
+    context.metrics.record(label, code, elapsed);
+    log(request, code, elapsed);
     flow::add_headers(&mut response);
-    audit::record(&context, &mut response, label, took);
+    audit::record(&context, &mut response, label, elapsed);
     Ok(response)
 }
 
 /// Logs the user and the action of a request, but never the request or response body.
-fn log(request: &HttpRequest, code: u16, took: Duration) {
+fn log(request: &HttpRequest, code: u16, elapsed: Duration) {
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();
     tracing::debug!(
@@ -144,7 +145,7 @@ fn log(request: &HttpRequest, code: u16, took: Duration) {
         method = %request.method(),
         uri = %request.uri(),
         code,
-        took_us = took.as_micros(),
+        took_us = elapsed.as_micros(),
         peer = ?request.peer_addr(),
         "request"
     );

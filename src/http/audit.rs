@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::answer::AuditAnnotations;
 use super::context::Context;
 use super::identity::Identity;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use crate::env::audit::AuditLevel;
 use crate::resource::limits::truncated;
 use crate::resource::request::{names, time};
@@ -31,11 +31,11 @@ const CONNECT_SUBRESOURCES: [&str; 4] = ["/exec", "/attach", "/portforward", "/p
 
 /// The name of a newly created object. It is recorded because the path of a create request has no name.
 #[derive(Clone)]
-pub(super) struct Created(String);
+pub(super) struct CreatedName(String);
 
-impl Created {
+impl CreatedName {
     /// Reads the name from the response body.
-    pub(super) fn of(answer: &[u8]) -> Option<Self> {
+    pub(super) fn of(response_body: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Object {
             metadata: Metadata,
@@ -44,20 +44,20 @@ impl Created {
         struct Metadata {
             name: String,
         }
-        let object: Object = serde_json::from_slice(answer).ok()?;
+        let object: Object = serde_json::from_slice(response_body).ok()?;
         Some(Self(object.metadata.name))
     }
 }
 
-/// A guard that writes an audit record if it is dropped before [`Self::answered`] is called. A handler is dropped when
-/// its client disconnects, but a write that it has started still completes.
-pub(super) struct Unanswered<'a> {
+/// A guard that writes an audit record if it is dropped before [`Self::disarm`] is called. A handler is dropped when
+/// its client disconnects, but a write that the handler has started still completes, and must be audited.
+pub(super) struct DisconnectGuard<'a> {
     context: &'a Context,
     request: Option<&'a HttpRequest>,
     started: Duration,
 }
 
-impl<'a> Unanswered<'a> {
+impl<'a> DisconnectGuard<'a> {
     /// Called when a handler begins.
     pub(super) fn new(context: &'a Context, request: &'a HttpRequest) -> Self {
         Self {
@@ -68,44 +68,44 @@ impl<'a> Unanswered<'a> {
     }
 
     /// Disarms the guard. The audit record is then written by [`record`], and not when the guard is dropped.
-    pub(super) fn answered(mut self) {
+    pub(super) fn disarm(mut self) {
         self.request = None;
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for DisconnectGuard<'_> {
     fn drop(&mut self) {
         let (Some(audit), Some(request)) = (&self.context.state.audit, self.request) else {
             return;
         };
-        let took = self.context.now().saturating_sub(self.started);
+        let elapsed = self.context.now().saturating_sub(self.started);
         if let Some(line) = build_record(
             self.context,
             request,
-            Label::of(request),
+            RequestLabels::of(request),
             CLIENT_CLOSED_REQUEST,
-            took,
+            elapsed,
         ) {
             audit.write(line);
         }
     }
 }
 
-/// Writes the audit record of a request that was answered, if the audit level requires one.
+/// Writes the audit record of a request that was answered, if the audit level requires a record.
 pub(super) fn record<B: MessageBody>(
     context: &Context,
     response: &mut ServiceResponse<B>,
-    label: Label,
-    took: Duration,
+    label: RequestLabels,
+    elapsed: Duration,
 ) {
     let Some(audit) = &context.state.audit else {
         return;
     };
     let code = response.status().as_u16();
-    let Some(mut line) = build_record(context, response.request(), label, code, took) else {
+    let Some(mut line) = build_record(context, response.request(), label, code, elapsed) else {
         return;
     };
-    if let Some(Created(name)) = response.response().extensions().get() {
+    if let Some(CreatedName(name)) = response.response().extensions().get() {
         line["name"] = json!(name);
     }
     if let Some(AuditAnnotations(annotations)) = response.response().extensions().get() {
@@ -116,6 +116,7 @@ pub(super) fn record<B: MessageBody>(
     }
     let is_anonymous =
         response.request().extensions().get::<Identity>() == Some(&Identity::anonymous());
+    // Anyone can send such requests, so their records are rate-limited.
     if code == 401 || is_anonymous {
         audit.write_anonymous(line, context.now());
     } else {
@@ -123,13 +124,13 @@ pub(super) fn record<B: MessageBody>(
     }
 }
 
-/// Builds the audit record of a request; `None` if the audit level does not require one.
+/// Builds the audit record of a request; `None` if the audit level does not require a record.
 fn build_record(
     context: &Context,
     request: &HttpRequest,
-    label: Label,
+    label: RequestLabels,
     code: u16,
-    took: Duration,
+    elapsed: Duration,
 ) -> Option<Value> {
     let level = context.state.audit.as_ref()?.level;
     // The percent-decoded path, as the handlers see it.
@@ -149,6 +150,7 @@ fn build_record(
     let identity = extensions.get::<Identity>();
     let user = identity.map(|identity| truncated(&identity.user.name));
     let sender = identity.and_then(|identity| Some(truncated(&identity.sender.as_ref()?.name)));
+    // With impersonation, `user` names the real sender, and `as` names the impersonated user.
     let mut line = json!({
         "time": time::text(context.wall()),
         "auditId": id,
@@ -157,7 +159,7 @@ fn build_record(
         "verb": label.verb,
         "path": truncated(path),
         "code": code,
-        "ms": took.as_millis() as u64,
+        "ms": elapsed.as_millis() as u64,
     });
     if sender.is_some() {
         line["as"] = json!(user);

@@ -36,27 +36,28 @@ const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+
 
 /// Reads a body of at most [`BODY_BYTES_MAX`]. Fails if the bodies of all requests take too much memory.
 pub(super) async fn read(payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
-    let deadline = Duration::from_secs(BODY_SECONDS_MAX);
-    let read = tokio::time::timeout(deadline, read_all(payload, bodies));
-    read.await
+    let timeout = Duration::from_secs(BODY_SECONDS_MAX);
+    let reading = tokio::time::timeout(timeout, read_all(payload, bodies));
+    reading
+        .await
         .unwrap_or_else(|_| Err(failure::timeout(BODY_SECONDS_MAX)))
 }
 
 async fn read_all(mut payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
-    let (body, mut read) = (bodies.begin(), 0);
+    let (body, mut length) = (bodies.begin(), 0);
     while let Some(chunk) = payload.next().await {
         let chunk =
             chunk.map_err(|error| Status::bad_request(format!("body cut short: {error}")))?;
-        read += chunk.len();
-        if read <= BODY_BYTES_MAX {
+        length += chunk.len();
+        if length <= BODY_BYTES_MAX {
             body.add(&chunk);
-        } else if read > DRAIN_BYTES_MAX {
+        } else if length > DRAIN_BYTES_MAX {
             break;
         } else {
             body.discard();
         }
     }
-    if read > BODY_BYTES_MAX {
+    if length > BODY_BYTES_MAX {
         return Err(failure::too_large(BODY_BYTES_MAX));
     }
     body.finish()
@@ -87,7 +88,7 @@ pub(super) async fn patch(
     decode(call, body, decode_patch, reservation).await
 }
 
-/// Decodes `DeleteOptions`. The second value says whether it is a dry run.
+/// Decodes `DeleteOptions`. The returned flag is true if the client requests a dry run.
 pub(super) async fn deletion(call: &Call, body: &CompleteBody) -> Result<(Deletion, bool), Status> {
     decode(call, body, decode_deletion, &mut None).await
 }
@@ -121,7 +122,7 @@ impl Decoded for (Deletion, bool) {
 async fn decode<T: Decoded>(
     call: &Call,
     body: &CompleteBody,
-    decode: fn(&str, &[u8]) -> Result<T, Status>,
+    decoder: fn(&str, &[u8]) -> Result<T, Status>,
     reservation: &mut Option<Reservation>,
 ) -> Result<T, Status> {
     let media_type = media_type(&call.headers);
@@ -135,19 +136,20 @@ async fn decode<T: Decoded>(
     };
     let workers = &call.context.state.workers;
     let decode_and_measure = move || {
-        let decoded = decode(&media_type, &body)?;
+        let decoded = decoder(&media_type, &body)?;
         let bytes = decoded.memory_bytes();
         Ok::<_, Status>((decoded, bytes))
     };
     let (decoded, bytes) = workers.run(cost, decode_and_measure).await??;
-    *reservation = Some(call.context.answers.hold_decoded(bytes)?);
+    *reservation = Some(call.context.budget.hold_decoded(bytes)?);
     Ok(decoded)
 }
 
 /// The cost of decoding a body, as the length of a JSON text that takes equally long.
 fn decoding_cost(media_type: &str, bytes: usize) -> usize {
     if media_type.contains("yaml") {
-        // A two-byte alias may expand to thousands of values, so even a short text is kept off Raft's thread.
+        // A two-byte alias may expand to thousands of values, so even a short text is not decoded on the node's main
+        // thread, which also runs Raft.
         return LONG_BYTES_MIN.max(YAML_COST_FACTOR * bytes);
     }
     bytes
@@ -186,8 +188,9 @@ fn decode_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), St
         [] => json!({}),
         body => decode_object(media_type, body)?.value,
     };
-    let ty = schema::root("v1", "DeleteOptions").expect("the schema table has DeleteOptions");
-    let mut problems = strict::check(&parsed, ty).into_iter();
+    let options_type =
+        schema::root("v1", "DeleteOptions").expect("the schema table has DeleteOptions");
+    let mut problems = strict::check(&parsed, options_type).into_iter();
     if let Some(problem) = problems.find(|p| p.kind == ProblemKind::WrongType) {
         return Err(Status::bad_request(problem.message));
     }
@@ -201,14 +204,15 @@ fn decode_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), St
 /// Sets options of a deletion that are in the query and not in the body.
 pub(super) fn fill_from_query(deletion: &mut Deletion, query: &query::Query) -> Result<(), Status> {
     if deletion.grace_period_seconds.is_none() {
-        deletion.grace_period_seconds = query.signed("gracePeriodSeconds")?;
+        deletion.grace_period_seconds = query.signed_number("gracePeriodSeconds")?;
     }
     if deletion.propagation_policy.is_none() {
         let policy = query.get("propagationPolicy").filter(|v| !v.is_empty());
-        // The older name of this option, from before `Foreground` existed.
-        let orphans = query.optional_flag("orphanDependents");
-        let orphans = orphans.map(|orphans| if orphans { "Orphan" } else { "Background" });
-        deletion.propagation_policy = policy.or(orphans).map(str::to_owned);
+        // `orphanDependents` is the deprecated form of `propagationPolicy`, from before `Foreground` existed.
+        let orphan_dependents = query.optional_flag("orphanDependents");
+        let legacy_policy =
+            orphan_dependents.map(|orphan| if orphan { "Orphan" } else { "Background" });
+        deletion.propagation_policy = policy.or(legacy_policy).map(str::to_owned);
     }
     Ok(())
 }
@@ -278,9 +282,9 @@ mod tests {
     #[test]
     fn delete_options_may_be_absent_or_request_a_dry_run() {
         let query = query::Query::default();
-        let (mut absent, _) = decode_deletion("", b"").unwrap();
-        fill_from_query(&mut absent, &query).unwrap();
-        assert_eq!(absent, Deletion::default());
+        let (mut deletion, _) = decode_deletion("", b"").unwrap();
+        fill_from_query(&mut deletion, &query).unwrap();
+        assert_eq!(deletion, Deletion::default());
         let (_, dry_run) = decode_deletion("", br#"{"dryRun":["All"]}"#).unwrap();
         assert!(dry_run);
         assert_eq!(
@@ -309,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_is_never_decoded_on_the_nodes_thread() {
+    fn yaml_is_never_decoded_on_the_main_thread() {
         assert!(decoding_cost("application/yaml", 1) >= LONG_BYTES_MIN);
         assert!(decoding_cost("application/json", 1) < LONG_BYTES_MIN);
     }

@@ -1,8 +1,8 @@
 //! Limits the memory that all clients of a node together can use, both for requests that are still arriving and for
 //! responses that have not been read yet.
 //!
-//! The limits for one request (`body.rs`) would allow 12 GB with 4,096 connections. Nothing is queued: a request that
-//! does not fit is refused with 429, and clients retry such requests automatically.
+//! The size limit for one body (`body.rs`) is not enough: 4,096 connections could then use 12 GB. Nothing is queued: a
+//! request that does not fit is refused with 429, and clients retry such requests automatically.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -35,45 +35,46 @@ const SLOW_BODY_AGE: Duration = Duration::from_secs(1);
 
 /// Bodies with at least this many bytes wait for a permit before they are parsed: 3 MB may become 100 MB in memory.
 pub(super) const LARGE_BODY_BYTES: usize = 256 << 10;
-/// How many large bodies are processed at once, from parsing to the answer.
+/// How many large bodies are processed at once, from parsing until the response.
 pub(super) const LARGE_BODIES_MAX: usize = 3;
-/// How long a request waits for its permit: as long as a write may take.
+/// How long a request waits for a permit. A write may take the same time.
 pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most objects and changes that wait to be read by clients, in all lists and watches: 13 lists of 150,000 pods at
-/// once. Each takes about 50 to 200 bytes in addition to its value, which is shared with the store.
-const ANSWERS_OBJECTS_MAX: usize = 2_000_000;
+/// The most objects and changes that wait to be read by clients, in all lists and watches. This allows 13 lists of
+/// 150,000 pods at once. Each object takes about 50 to 200 bytes in addition to its value, which is shared with the
+/// store.
+const UNREAD_OBJECTS_MAX: usize = 2_000_000;
 /// This many objects of each list and watch are not counted, so that small lists still work if other clients use up the
 /// limit. The uncounted objects of all connections add up to 200 MB.
 const UNCOUNTED_OBJECTS: usize = 200;
 
-/// The most bytes that decoded bodies take in memory, from parsing to the answer, for all requests. Two bytes of a body
-/// may become 700 bytes in memory, and a write holds up to three copies.
+/// The most bytes that decoded bodies take in memory, from parsing until the response, for all requests. Two bytes of a
+/// body may become 700 bytes in memory, and a write holds up to three copies.
 const DECODED_BYTES_MAX: usize = 128 << 20;
 /// How many bodies are decoded on other threads at once. The memory of a body is only known after decoding, and may be
 /// 100 times its length.
-pub(super) const DECODED_AT_ONCE_MAX: usize = 8;
+pub(super) const CONCURRENT_DECODES_MAX: usize = 8;
 /// This many bytes of each decoded body are not counted; a usual pod takes 20 KB. The uncounted bytes of all connections
 /// add up to 256 MiB.
 const SMALL_DECODED_BYTES: usize = 64 << 10;
 
-/// The most bytes of unread response texts that were built for one client: decoded or converted copies of large
-/// objects.
+/// The limit for all unread response texts. It covers only the texts that are not shared with the store, such as
+/// decoded or converted copies of large objects.
 const TEXTS_BYTES_MAX: usize = 128 << 20;
-/// Texts up to this length are not counted, so they are sent even if other clients use up the limit. Nearly all answers
-/// and all pieces of lists are shorter. The uncounted texts of all connections add up to 384 MiB.
+/// Texts up to this length are not counted, so they are sent even if other clients use up the limit. Nearly all
+/// responses and all pieces of lists are shorter. The uncounted texts of all connections add up to 384 MiB.
 pub(super) const SMALL_TEXT_BYTES: usize = 96 << 10;
 
 /// How many logs are read at once. A client may pause for hours with up to 32 buffered pieces of 64 KiB: 512 MiB in
 /// total. At the limit, a new reader evicts an existing reader. `connections.rs` has the rule that selects the victim.
-pub(super) const LOGS_MAX: usize = 256;
+pub(super) const LOG_READERS_MAX: usize = 256;
 
 /// How many clients are connected to commands, containers and ports of pods at once. Each may keep up to 48 pieces of
 /// 16 KiB waiting: 192 MiB in all.
 const STREAMS_MAX: usize = 256;
 /// How many connections all clients of `port-forward` may have at once. One client may have 256. Each connection may
 /// keep up to 48 pieces of 16 KiB waiting: 384 MiB in all.
-const FORWARDED_MAX: usize = 512;
+const FORWARDED_CONNECTIONS_MAX: usize = 512;
 
 /// Counts the heads that are still arriving, for all connections. Cheap to clone.
 #[derive(Clone, Default)]
@@ -142,7 +143,7 @@ struct BodyTable {
 }
 
 struct Body {
-    began: Instant,
+    started_at: Instant,
     /// The part that has arrived; empty once the body is complete.
     bytes: BytesMut,
     counted: usize,
@@ -183,7 +184,7 @@ impl Bodies {
         table.last_id += 1;
         let id = table.last_id;
         let body = Body {
-            began: Instant::now(),
+            started_at: Instant::now(),
             bytes: BytesMut::new(),
             counted: 0,
         };
@@ -207,7 +208,7 @@ impl BodyTable {
         while self.counted + bytes > BODIES_BYTES_MAX {
             let is_evictable = |(other, body): &(&u64, &Body)| {
                 let is_arriving = body.counted > 0 && !body.bytes.is_empty();
-                is_arriving && **other != id && body.began.elapsed() >= SLOW_BODY_AGE
+                is_arriving && **other != id && body.started_at.elapsed() >= SLOW_BODY_AGE
             };
             let Some(slowest) = self.bodies.iter().find(is_evictable).map(|(id, _)| *id) else {
                 return false;
@@ -266,13 +267,14 @@ impl Drop for ArrivingBody {
     }
 }
 
-/// Counts the memory that a node's responses use.
+/// Counts what a node's requests hold in memory: unread responses, decoded bodies and connections to pods.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct MemoryBudget {
+    /// Unread objects of lists and watches.
     objects: Rc<Cell<usize>>,
     /// Bytes of decoded bodies.
     decoded: Rc<Cell<usize>>,
-    /// Bytes of texts. Atomic, because the last piece of a text may be dropped on any thread.
+    /// Bytes of unread response texts. Atomic, because the last piece of a text may be dropped on any thread.
     texts: Arc<AtomicUsize>,
     /// Clients that are connected to pods.
     streams: Rc<Cell<usize>>,
@@ -309,15 +311,16 @@ pub(super) struct Reservation {
     message: &'static str,
 }
 
-impl Answers {
-    /// Counts the objects of a list or a watch. Fails if too many are waiting.
-    pub(super) fn hold(&self, objects: usize) -> Result<Reservation, Status> {
+impl MemoryBudget {
+    /// Counts the unread objects of a list or a watch. Fails if the limit is reached.
+    pub(super) fn hold_objects(&self, objects: usize) -> Result<Reservation, Status> {
         let message = "too many answers of this node were not read by their clients yet";
         let uncounted = UNCOUNTED_OBJECTS;
         Reservation::of(
             &self.objects,
-            (objects, uncounted),
-            ANSWERS_OBJECTS_MAX,
+            objects,
+            uncounted,
+            UNREAD_OBJECTS_MAX,
             message,
         )
     }
@@ -326,30 +329,25 @@ impl Answers {
     pub(super) fn hold_decoded(&self, bytes: usize) -> Result<Reservation, Status> {
         let message = "this node is busy with other writes as large as this one";
         let uncounted = SMALL_DECODED_BYTES;
-        Reservation::of(
-            &self.decoded,
-            (bytes, uncounted),
-            DECODED_BYTES_MAX,
-            message,
-        )
+        Reservation::of(&self.decoded, bytes, uncounted, DECODED_BYTES_MAX, message)
     }
 
-    /// Counts the memory of a write to a stored object of this length. Even for a short patch, the plan has two copies of
-    /// the object: the new value and the reply. Fails if the limit for decoded bodies is reached.
+    /// Counts the memory of a write to a stored object of this length. Even for a short patch, the write holds two
+    /// copies of the object: the new value and the reply. Fails if the limit for decoded bodies is reached.
     pub(super) fn hold_copies(&self, stored_bytes: usize) -> Result<Reservation, Status> {
         self.hold_decoded(2 * stored_bytes)
     }
 
-    /// Counts a text until its client has read all of it. Fails if too many are waiting.
-    pub(super) fn keep(&self, text: impl Into<Bytes>) -> Result<Bytes, Status> {
+    /// Counts a response text until the returned bytes and all their slices are dropped. Fails if the limit is reached.
+    pub(super) fn hold_text(&self, text: impl Into<Bytes>) -> Result<Bytes, Status> {
         let text = text.into();
         if text.len() <= SMALL_TEXT_BYTES {
             return Ok(text);
         }
-        let others = self.texts.fetch_add(text.len(), Ordering::Relaxed);
+        let other_bytes = self.texts.fetch_add(text.len(), Ordering::Relaxed);
         let total = self.texts.clone();
         let counted_text = CountedText { text, total };
-        if others + counted_text.text.len() > TEXTS_BYTES_MAX {
+        if other_bytes + counted_text.text.len() > TEXTS_BYTES_MAX {
             let message = "too many large answers of this node were not read by their clients yet";
             return Err(Status::too_many_requests(message, 1));
         }
@@ -359,20 +357,31 @@ impl Answers {
     /// Counts a client that is connected to a pod. Fails if the limit is reached.
     pub(super) fn hold_stream(&self) -> Result<Reservation, Status> {
         let message = "too many clients are connected to pods through this node: use another node";
-        Reservation::of(&self.streams, (1, 0), STREAMS_MAX, message)
+        Reservation::of_one(&self.streams, STREAMS_MAX, message)
     }
 
     /// Counts a connection that is forwarded to a port of a pod. Fails if the limit is reached.
-    pub(super) fn hold_forwarded(&self) -> Result<Reservation, Status> {
+    pub(super) fn hold_forwarded_port(&self) -> Result<Reservation, Status> {
         let message = "this node forwards too many connections to pods: use another node";
-        Reservation::of(&self.forwarded, (1, 0), FORWARDED_MAX, message)
+        Reservation::of_one(&self.forwarded, FORWARDED_CONNECTIONS_MAX, message)
     }
 }
 
 impl Reservation {
+    /// Reserves one unit of `limit`, such as one connection.
+    fn of_one(
+        total: &Rc<Cell<usize>>,
+        limit: usize,
+        message: &'static str,
+    ) -> Result<Self, Status> {
+        let (amount, uncounted) = (1, 0);
+        Self::of(total, amount, uncounted, limit, message)
+    }
+
     fn of(
         total: &Rc<Cell<usize>>,
-        (amount, uncounted): (usize, usize),
+        amount: usize,
+        uncounted: usize,
         limit: usize,
         message: &'static str,
     ) -> Result<Self, Status> {
@@ -387,13 +396,13 @@ impl Reservation {
         Ok(reservation)
     }
 
-    /// Counts more objects or bytes. Fails if too many are waiting.
+    /// Counts more objects or bytes. Fails if the limit is reached.
     pub(super) fn grow(&mut self, more: usize) -> Result<(), Status> {
-        let (total, before) = (self.total.get(), self.counted());
+        let (total, counted_before) = (self.total.get(), self.counted());
         self.amount += more;
-        let counted = self.counted() - before;
-        // A single answer is always allowed, because it cannot be split.
-        if counted > 0 && total > before && total + counted > self.limit {
+        let counted = self.counted() - counted_before;
+        // If no other reservation is counted, this one may exceed the limit, because a response cannot be split.
+        if counted > 0 && total > counted_before && total + counted > self.limit {
             self.amount -= more;
             return Err(Status::too_many_requests(self.message, 1));
         }
@@ -426,7 +435,7 @@ mod tests {
         body
     }
 
-    fn bytes(bodies: &Bodies) -> usize {
+    fn stored_bytes(bodies: &Bodies) -> usize {
         let table = bodies.0.borrow();
         table.bodies.values().map(|body| body.bytes.len()).sum()
     }
@@ -436,7 +445,7 @@ mod tests {
         pause();
         let bodies = Bodies::default();
         let stuck: Vec<_> = (0..300).map(|_| receive_body(&bodies, LARGE)).collect();
-        assert!(bytes(&bodies) <= BODIES_BYTES_MAX + 300 * SMALL_BODY_BYTES);
+        assert!(stored_bytes(&bodies) <= BODIES_BYTES_MAX + 300 * SMALL_BODY_BYTES);
         let small = receive_body(&bodies, SMALL_BODY_BYTES).finish().unwrap();
         assert_eq!(small.len(), SMALL_BODY_BYTES);
         let refused = receive_body(&bodies, LARGE).finish().err().unwrap();
@@ -444,7 +453,7 @@ mod tests {
             refused.code, 429,
             "no body is slow enough to be dropped yet"
         );
-        // The first ones have had enough time to arrive.
+        // The stuck bodies now count as slow, so the oldest one is dropped for a new body.
         advance(SLOW_BODY_AGE).await;
         assert_eq!(receive_body(&bodies, LARGE).finish().unwrap().len(), LARGE);
         let mut stuck = stuck.into_iter();
@@ -459,26 +468,26 @@ mod tests {
     async fn a_body_that_is_being_processed_is_not_dropped() {
         pause();
         let bodies = Bodies::default();
-        let in_progress = || receive_body(&bodies, LARGE).finish().unwrap();
-        let work: Vec<_> = (0..21).map(|_| in_progress()).collect();
+        let complete_body = || receive_body(&bodies, LARGE).finish().unwrap();
+        let bodies_in_progress: Vec<_> = (0..21).map(|_| complete_body()).collect();
         advance(SLOW_BODY_AGE).await;
         assert_eq!(
             receive_body(&bodies, LARGE).finish().err().unwrap().code,
             429
         );
-        assert!(work.iter().all(|body| body.len() == LARGE));
-        drop(work);
-        assert_eq!(in_progress().len(), LARGE);
+        assert!(bodies_in_progress.iter().all(|body| body.len() == LARGE));
+        drop(bodies_in_progress);
+        assert_eq!(complete_body().len(), LARGE);
     }
 
     #[test]
     fn unfinished_heads_share_a_limit_that_exempts_small_heads() {
         let heads = Heads::default();
-        let stuck = || {
+        let begin_long_head = || {
             let mut head = heads.begin();
             head.add(SMALL_HEAD_BYTES + (1 << 20)).then_some(head)
         };
-        let mut stuck: Vec<_> = std::iter::from_fn(stuck).take(100).collect();
+        let mut stuck: Vec<_> = std::iter::from_fn(begin_long_head).take(100).collect();
         assert_eq!(stuck.len(), HEADS_BYTES_MAX >> 20);
         let mut small = heads.begin();
         assert!(small.add(SMALL_HEAD_BYTES));
@@ -490,60 +499,64 @@ mod tests {
     }
 
     #[test]
-    fn unread_answers_are_bounded() {
-        let answers = Answers::default();
-        let huge = answers.hold(3 * ANSWERS_OBJECTS_MAX).unwrap();
-        let more = answers.hold(UNCOUNTED_OBJECTS + 1);
+    fn unread_objects_of_all_lists_share_a_limit() {
+        let budget = MemoryBudget::default();
+        let huge = budget.hold_objects(3 * UNREAD_OBJECTS_MAX).unwrap();
+        let more = budget.hold_objects(UNCOUNTED_OBJECTS + 1);
         assert_eq!(more.map(|_| ()).unwrap_err().code, 429);
         assert!(
-            answers.hold(UNCOUNTED_OBJECTS).is_ok(),
+            budget.hold_objects(UNCOUNTED_OBJECTS).is_ok(),
             "a short list should always fit"
         );
         drop(huge);
-        let mut lists: Vec<_> = (0..20).map(|_| answers.hold(0).unwrap()).collect();
+        let mut lists: Vec<_> = (0..20).map(|_| budget.hold_objects(0).unwrap()).collect();
         // All these lists grow at the same time. Lists that hit the limit end, and the others continue.
         for _ in 0..15 {
             lists.retain_mut(|list| list.grow(10_000).is_ok());
         }
         assert_eq!(lists.len(), 13);
         drop(lists);
-        let half = || answers.hold(ANSWERS_OBJECTS_MAX / 2);
+        let half = || budget.hold_objects(UNREAD_OBJECTS_MAX / 2);
         let (_first, _second) = (half().unwrap(), half().unwrap());
-        assert!(answers.hold(3 * UNCOUNTED_OBJECTS + 1).is_err());
+        assert!(budget.hold_objects(3 * UNCOUNTED_OBJECTS + 1).is_err());
     }
 
     #[test]
-    fn a_large_text_counts_until_its_last_piece_is_taken() {
-        let answers = Answers::default();
-        let large = || answers.keep(vec![b'x'; 1 << 20]);
+    fn a_large_text_counts_until_its_last_piece_is_dropped() {
+        let budget = MemoryBudget::default();
+        let large = || budget.hold_text(vec![b'x'; 1 << 20]);
         let mut texts: Vec<_> = std::iter::from_fn(|| large().ok()).take(1_000).collect();
         assert_eq!(texts.len(), TEXTS_BYTES_MAX >> 20);
         assert_eq!(large().unwrap_err().code, 429);
-        assert_eq!(answers.keep("small").unwrap(), "small");
+        assert_eq!(budget.hold_text("small").unwrap(), "small");
         let last_piece = texts.pop().unwrap().split_off((1 << 20) - 1);
         assert!(large().is_err(), "the whole text should still be counted");
         drop(last_piece);
         assert!(large().is_ok());
         drop(texts);
-        assert_eq!(answers.texts.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.texts.load(Ordering::Relaxed), 0);
     }
 
     #[test]
     fn forwarded_connections_of_all_clients_share_a_limit() {
-        let answers = Answers::default();
-        let held = (0..1_000).filter_map(|_| answers.hold_forwarded().ok());
-        let held: Vec<_> = held.collect();
-        assert_eq!(held.len(), FORWARDED_MAX);
-        drop(held);
-        assert!(answers.hold_forwarded().is_ok());
+        let budget = MemoryBudget::default();
+        let reservations = (0..1_000).filter_map(|_| budget.hold_forwarded_port().ok());
+        let reservations: Vec<_> = reservations.collect();
+        assert_eq!(reservations.len(), FORWARDED_CONNECTIONS_MAX);
+        drop(reservations);
+        assert!(budget.hold_forwarded_port().is_ok());
     }
 
     #[test]
     fn writes_to_large_objects_share_a_limit_that_exempts_small_objects() {
-        let answers = Answers::default();
-        let held = (0..1_000).filter_map(|_| answers.hold_copies(1 << 20).ok());
-        let held: Vec<_> = held.collect();
-        assert!((60..70).contains(&held.len()), "{}", held.len());
-        assert!(answers.hold_copies(10_000).is_ok());
+        let budget = MemoryBudget::default();
+        let reservations = (0..1_000).filter_map(|_| budget.hold_copies(1 << 20).ok());
+        let reservations: Vec<_> = reservations.collect();
+        assert!(
+            (60..70).contains(&reservations.len()),
+            "{}",
+            reservations.len()
+        );
+        assert!(budget.hold_copies(10_000).is_ok());
     }
 }

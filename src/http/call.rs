@@ -7,11 +7,11 @@ use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName, USER_AGENT};
 use actix_web::web;
 use serde_json::Value;
 
-use super::connection::WriteLimit;
+use super::connection::SharedWriteTimeout;
 use super::context::Context;
 use super::flow::Flow;
 use super::identity::Identity;
-use super::metrics::{Label, method_verb};
+use super::metrics::{RequestLabels, method_verb};
 use super::query::Query;
 use super::route::ResourcePath;
 use super::upgrade::Upgrade;
@@ -22,24 +22,24 @@ use crate::store::View;
 
 /// A request with its parsed path, without its body.
 pub(super) struct Call {
-    /// Shared state.
+    /// The state that all handlers share.
     pub(super) context: web::Data<Context>,
     /// The parsed path.
     pub(super) path: ResourcePath,
-    /// Its query.
+    /// The query parameters.
     pub(super) query: Query,
-    /// Its headers.
+    /// The request headers.
     pub(super) headers: HeaderMap,
-    /// The client's address, if it has one.
-    pub(super) from: IpAddr,
+    /// The client's address; `0.0.0.0` if it is unknown.
+    pub(super) client_ip: IpAddr,
     /// The user.
     pub(super) identity: Identity,
     /// The request's priority level and its seat (concurrency slot) in API Priority and Fairness.
     pub(super) flow: Flow,
-    /// Its labels in the metrics.
-    pub(super) label: Label,
+    /// The request's labels in the metrics.
+    pub(super) label: RequestLabels,
     /// The timeout for a client that does not read the response.
-    pub(super) limit: WriteLimit,
+    pub(super) write_timeout: SharedWriteTimeout,
     /// Lets the handler switch the connection to another protocol after the response.
     pub(super) upgrade: Upgrade,
 }
@@ -54,8 +54,9 @@ impl Call {
     /// that is never reached, so the request releases its seat while it waits for a future revision.
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         let view = self.context.view(consistency);
+        // The policy cache holds the newest view that a request has seen, so a higher revision may be in the future.
         match consistency {
-            Consistency::AtLeast(revision) if revision > self.context.rights.revision() => {
+            Consistency::AtLeast(revision) if revision > self.context.policy_cache.revision() => {
                 self.flow.without_seat(view).await?
             }
             _ => view.await,
@@ -63,7 +64,7 @@ impl Call {
     }
 
     /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`.
-    pub(super) async fn permit(&self, kind: &str, mut options: Value) -> Result<(), Status> {
+    pub(super) async fn admit_connect(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();
         let (path, user) = (&self.path, &self.identity.user);
@@ -141,7 +142,7 @@ impl Verb {
         }
     }
 
-    /// Its name in discovery and in roles.
+    /// The verb's name in discovery and in RBAC rules.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -165,9 +166,9 @@ impl Verb {
         }
     }
 
-    /// Checks that the kind supports this verb. Objects of a namespaced kind can only be created, or deleted as a
-    /// collection, in a namespace.
-    pub(super) fn check(self, path: &ResourcePath) -> Result<(), Status> {
+    /// Checks that the kind supports this verb. For a namespaced kind, `create` and `deletecollection` also need a
+    /// namespace in the path.
+    pub(super) fn check_supported(self, path: &ResourcePath) -> Result<(), Status> {
         let kind = path.kind.row();
         let verbs = match &path.subresource {
             None => kind.verbs,

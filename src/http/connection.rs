@@ -21,7 +21,7 @@ use crate::env::network::BoxStream;
 
 /// How long a client may read nothing from a list or a watch before its connection is closed. The unread data may keep
 /// a whole old state in memory. The client can list again, or resume the watch from the last change that it saw.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum size of one read. While a request is in progress, hyper reads once more to detect a disconnect. So hyper
 /// buffers at most this many bytes of the requests that follow.
@@ -29,7 +29,7 @@ const READ_BYTES_MAX: u64 = 16 << 10;
 
 /// The most bytes that are read ahead, to detect a disconnect, while a request is in progress and hyper does not read.
 /// The exact number does not matter.
-const AHEAD_BYTES_MAX: usize = 1 << 10;
+const READ_AHEAD_BYTES_MAX: usize = 1 << 10;
 
 /// How long a closing connection still reads and discards the client's data. Closing a socket with unread data resets
 /// the connection, and the client might then not receive the last response.
@@ -37,46 +37,46 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The write timeout for a client that does not read. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
-pub(super) struct WriteLimit(Rc<Cell<WriteTimeout>>);
+pub(super) struct SharedWriteTimeout(Rc<Cell<WriteTimeout>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum WriteTimeout {
-    /// [`READ_TIMEOUT`] after the client last read something.
+    /// [`STALL_TIMEOUT`] after the client last read something.
     #[default]
     Standard,
-    /// Until this time.
+    /// A pending write fails at this time.
     Until(Instant),
-    /// No limit.
+    /// No timeout.
     Unlimited,
 }
 
-impl WriteLimit {
-    /// Sets the limit to `until`, as long as the guard lives.
-    pub(super) fn set(&self, until: Instant) -> WriteLimitGuard {
+impl SharedWriteTimeout {
+    /// Makes writes time out at `until`, as long as the guard lives.
+    pub(super) fn set(&self, until: Instant) -> WriteTimeoutGuard {
         self.0.set(WriteTimeout::Until(until));
-        WriteLimitGuard(self.clone())
+        WriteTimeoutGuard(self.clone())
     }
 
-    /// Removes the limit, as long as the guard lives.
-    pub(super) fn lift(&self) -> WriteLimitGuard {
+    /// Disables the timeout, as long as the guard lives.
+    pub(super) fn disable(&self) -> WriteTimeoutGuard {
         self.0.set(WriteTimeout::Unlimited);
-        WriteLimitGuard(self.clone())
+        WriteTimeoutGuard(self.clone())
     }
 }
 
-/// Restores the standard limit when it is dropped, because the connection may serve other requests.
-pub(super) struct WriteLimitGuard(WriteLimit);
+/// Restores the standard timeout when it is dropped, because the connection may serve other requests.
+pub(super) struct WriteTimeoutGuard(SharedWriteTimeout);
 
-impl WriteLimitGuard {
-    /// Called when something was written: the client gets [`READ_TIMEOUT`] again, but not beyond `end`.
+impl WriteTimeoutGuard {
+    /// Called when something was written. The client gets [`STALL_TIMEOUT`] again, but not beyond `end`.
     pub(super) fn extend(&self, end: Option<Instant>) {
-        let next_deadline = Instant::now() + READ_TIMEOUT;
+        let next_deadline = Instant::now() + STALL_TIMEOUT;
         let until = end.map_or(next_deadline, |end| end.min(next_deadline));
         self.0.0.set(WriteTimeout::Until(until));
     }
 }
 
-impl Drop for WriteLimitGuard {
+impl Drop for WriteTimeoutGuard {
     fn drop(&mut self) {
         self.0.0.set(WriteTimeout::Standard);
     }
@@ -89,14 +89,14 @@ pub(super) struct Connection {
     /// The part of the next request's head that has arrived, while no request is in progress.
     head: ArrivingHead,
     /// Bytes that were read ahead and not passed to hyper yet.
-    ahead: Vec<u8>,
+    read_ahead: Vec<u8>,
     /// Whether hyper waits for data.
-    is_read_awaited: bool,
-    /// Fires when `ahead` has been full for too long.
-    ahead_full_timer: Option<Pin<Box<Sleep>>>,
-    limit: WriteLimit,
-    /// When the pending write times out under the standard limit.
-    stalled_until: Option<Instant>,
+    is_hyper_waiting: bool,
+    /// Fires when `read_ahead` has been full for too long.
+    read_ahead_full_timer: Option<Pin<Box<Sleep>>>,
+    write_timeout: SharedWriteTimeout,
+    /// When the pending write times out with [`WriteTimeout::Standard`].
+    standard_deadline: Option<Instant>,
     /// Fires when the pending write times out.
     write_timer: Option<Pin<Box<Sleep>>>,
     /// Fires when a closed connection has been read for long enough.
@@ -104,55 +104,59 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A connection with the standard limit.
+    /// Creates a connection with the standard write timeout.
     pub(super) fn new(stream: BoxStream, activity: Rc<Activity>, head: ArrivingHead) -> Self {
         Self {
             stream: stream.take(READ_BYTES_MAX),
             activity,
             head,
-            ahead: Vec::new(),
-            is_read_awaited: false,
-            ahead_full_timer: None,
-            limit: WriteLimit::default(),
-            stalled_until: None,
+            read_ahead: Vec::new(),
+            is_hyper_waiting: false,
+            read_ahead_full_timer: None,
+            write_timeout: SharedWriteTimeout::default(),
+            standard_deadline: None,
             write_timer: None,
             linger_timer: None,
         }
     }
 
-    /// Returns the underlying stream, for another protocol. `read` holds the bytes that hyper has already read from it.
-    pub(super) fn into_inner(self, read: Bytes) -> BoxStream {
-        let read = [&read, &*self.ahead].concat();
+    /// Returns the underlying stream, for another protocol. `buffered` holds the bytes that hyper has already read from
+    /// the stream.
+    pub(super) fn into_inner(self, buffered: Bytes) -> BoxStream {
+        let buffered = [&buffered, &*self.read_ahead].concat();
         let (reader, writer) = tokio::io::split(self.stream.into_inner());
-        Box::new(tokio::io::join(io::Cursor::new(read).chain(reader), writer))
+        Box::new(tokio::io::join(
+            io::Cursor::new(buffered).chain(reader),
+            writer,
+        ))
     }
 
-    /// The connection's limit, for its handlers.
-    pub(super) fn limit(&self) -> WriteLimit {
-        self.limit.clone()
+    /// The connection's write timeout, which its handlers may change.
+    pub(super) fn write_timeout(&self) -> SharedWriteTimeout {
+        self.write_timeout.clone()
     }
 
-    /// Fails a write or flush that has been pending beyond the limit.
+    /// Fails a write or flush that has been pending for longer than the write timeout.
     fn apply_write_timeout<T>(
         &mut self,
         written: Poll<io::Result<T>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         self.finish_head();
-        let write_timeout = self.limit.0.get();
+        let write_timeout = self.write_timeout.0.get();
         if written.is_pending() {
             // A log stream has no timeout and does not count as stalled, because it keeps no old cluster state in memory.
             self.activity
                 .set_stalled(write_timeout != WriteTimeout::Unlimited);
         }
         if written.is_ready() || write_timeout == WriteTimeout::Unlimited {
-            (self.write_timer, self.stalled_until) = (None, None);
+            (self.write_timer, self.standard_deadline) = (None, None);
             return written;
         }
-        let default_deadline = || Instant::now() + READ_TIMEOUT;
+        let default_deadline = || Instant::now() + STALL_TIMEOUT;
         let until = match write_timeout {
             WriteTimeout::Until(until) => until,
-            _ => *self.stalled_until.get_or_insert_with(default_deadline),
+            _ => *self.standard_deadline.get_or_insert_with(default_deadline),
         };
         let write_timer = self.write_timer.take();
         let write_timer = write_timer.filter(|write_timer| write_timer.deadline() == until);
@@ -162,20 +166,21 @@ impl Connection {
         expired.map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Like [`Self::apply_write_timeout`], for a write. If it succeeds, the client is still there.
+    /// Like [`Self::apply_write_timeout`], for a write. A completed write shows that the client is still connected, so
+    /// `read_ahead_full_timer` is reset.
     fn finish_write(
         &mut self,
         written: Poll<io::Result<usize>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.ahead_full_timer = None;
+            self.read_ahead_full_timer = None;
         }
         self.apply_write_timeout(written, cx)
     }
 
-    /// Stops counting the request's head once the request has begun. Called at each write and flush too, because hyper
-    /// may not read again before the end of the answer.
+    /// Releases the memory that is counted for the request's head, once hyper has parsed the head. Called at each read,
+    /// and also at each write and flush, because hyper may not read again before the end of the response.
     fn finish_head(&mut self) {
         if self.activity.take_has_begun() {
             self.head.finish();
@@ -185,9 +190,9 @@ impl Connection {
     /// Fails if the client of the request in progress has disconnected. hyper stops checking this once it has read
     /// bytes that follow the request, so a watch without events would stay open for hours.
     fn check_disconnect(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        while self.ahead.len() < AHEAD_BYTES_MAX {
-            let mut bytes = [0; AHEAD_BYTES_MAX];
-            let mut buf = ReadBuf::new(&mut bytes[self.ahead.len()..]);
+        while self.read_ahead.len() < READ_AHEAD_BYTES_MAX {
+            let mut bytes = [0; READ_AHEAD_BYTES_MAX];
+            let mut buf = ReadBuf::new(&mut bytes[self.read_ahead.len()..]);
             let Poll::Ready(read) = Pin::new(self.stream.get_mut()).poll_read(cx, &mut buf) else {
                 return Ok(());
             };
@@ -195,17 +200,18 @@ impl Connection {
             if buf.filled().is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.ahead.extend_from_slice(buf.filled());
-            if std::mem::take(&mut self.is_read_awaited) {
+            self.read_ahead.extend_from_slice(buf.filled());
+            if std::mem::take(&mut self.is_hyper_waiting) {
                 cx.waker().wake_by_ref();
             }
         }
-        // The read-ahead buffer is full, so a disconnect can no longer be detected. Clients that pipeline requests get
-        // a response, or read a part of one, within this time.
-        let ahead_full_timer = || Box::pin(sleep(READ_TIMEOUT));
+        // The read-ahead buffer is full, so a disconnect can no longer be detected. Close the connection if nothing is
+        // written within `STALL_TIMEOUT`. A client that only pipelines its requests reads a part of a response within
+        // that time.
+        let read_ahead_full_timer = || Box::pin(sleep(STALL_TIMEOUT));
         match self
-            .ahead_full_timer
-            .get_or_insert_with(ahead_full_timer)
+            .read_ahead_full_timer
+            .get_or_insert_with(read_ahead_full_timer)
             .as_mut()
             .poll(cx)
         {
@@ -241,25 +247,25 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.finish_head();
-        let before = buf.filled().len();
-        if self.ahead.is_empty() {
+        let filled_before = buf.filled().len();
+        if self.read_ahead.is_empty() {
             // A body may follow directly after a short head, and must not count as part of it.
-            let limit = match self.head.uncounted_bytes_left() as u64 {
+            let read_limit = match self.head.uncounted_bytes_left() as u64 {
                 uncounted @ 1.. if !self.activity.is_in_progress() => uncounted,
                 _ => READ_BYTES_MAX,
             };
-            self.stream.set_limit(limit);
+            self.stream.set_limit(read_limit);
             let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-            self.is_read_awaited = read.is_pending();
+            self.is_hyper_waiting = read.is_pending();
             ready!(read)?;
         } else {
-            let copied = self.ahead.len().min(buf.remaining());
-            buf.put_slice(&self.ahead[..copied]);
-            self.ahead.drain(..copied);
-            self.ahead_full_timer = None;
+            let copied = self.read_ahead.len().min(buf.remaining());
+            buf.put_slice(&self.read_ahead[..copied]);
+            self.read_ahead.drain(..copied);
+            self.read_ahead_full_timer = None;
         }
-        let read = buf.filled().len() - before;
-        if !self.activity.is_in_progress() && !self.head.add(read) {
+        let bytes_read = buf.filled().len() - filled_before;
+        if !self.activity.is_in_progress() && !self.head.add(bytes_read) {
             let message =
                 "this node has too many unfinished requests, and this one has a long head";
             return Poll::Ready(Err(io::Error::other(message)));
@@ -324,20 +330,20 @@ mod tests {
     async fn client_that_reads_nothing_is_cut_off_unless_it_follows_a_log() {
         pause();
         let (server_end, _client_end) = duplex(8);
-        let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
+        let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
         let head = Heads::default().begin();
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
-        let no_timeout_guard = connection.limit().lift();
-        let write = timeout(2 * READ_TIMEOUT, connection.write_all(b"more than fits"));
+        let no_timeout_guard = connection.write_timeout().disable();
+        let write = timeout(2 * STALL_TIMEOUT, connection.write_all(b"more than fits"));
         assert!(write.await.is_err(), "the write should still be pending");
         assert!(!slot.activity().is_stalled());
         drop(no_timeout_guard);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let error = connection.write_all(b"x").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(began.elapsed() >= READ_TIMEOUT);
+        assert!(started_at.elapsed() >= STALL_TIMEOUT);
         assert!(slot.activity().is_stalled());
-        advance(READ_TIMEOUT).await;
+        advance(STALL_TIMEOUT).await;
     }
 
     /// Returns an unfinished head that uses up the whole limit for heads.
@@ -352,7 +358,7 @@ mod tests {
         let heads = Heads::default();
         let _stuck = fill_head_limit(&heads);
         let (server_end, mut client_end) = duplex(64 << 10);
-        let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
+        let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), heads.begin());
         // A short head, and the data after it.
         client_end.write_all(&vec![b'x'; 20 << 10]).await.unwrap();
@@ -366,26 +372,29 @@ mod tests {
     async fn client_that_keeps_sending_and_reads_nothing_is_cut_off() {
         pause();
         let (server_end, mut client_end) = duplex(64 << 10);
-        let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
+        let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
         let head = Heads::default().begin();
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let in_progress = slot.activity().begin();
         client_end
-            .write_all(&[b'x'; AHEAD_BYTES_MAX])
+            .write_all(&[b'x'; READ_AHEAD_BYTES_MAX])
             .await
             .unwrap();
         connection.flush().await.unwrap();
-        advance(READ_TIMEOUT / 2).await;
+        advance(STALL_TIMEOUT / 2).await;
         connection.write_all(b"an event").await.unwrap();
         connection.flush().await.unwrap();
-        advance(READ_TIMEOUT / 2).await;
+        advance(STALL_TIMEOUT / 2).await;
         connection.flush().await.unwrap();
-        advance(READ_TIMEOUT).await;
+        advance(STALL_TIMEOUT).await;
         let error = connection.flush().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         drop(in_progress);
-        let mut bytes = [0; AHEAD_BYTES_MAX];
+        let mut bytes = [0; READ_AHEAD_BYTES_MAX];
         connection.read_exact(&mut bytes).await.unwrap();
-        assert_eq!(bytes, [b'x'; AHEAD_BYTES_MAX], "no byte should be lost");
+        assert_eq!(
+            bytes, [b'x'; READ_AHEAD_BYTES_MAX],
+            "no byte should be lost"
+        );
     }
 }

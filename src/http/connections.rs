@@ -17,12 +17,12 @@ use tokio::time::Instant;
 use crate::store::View;
 
 /// A response is stalled while it waits for its client to read. It is aborted once this many bytes of the cluster state
-/// have changed during the stall. A response keeps the values of the state that it was read from, so this constant
-/// limits the old state in memory. A client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
+/// have changed during the stall. A response keeps the old values that it lists in memory, so this constant limits that
+/// memory. With this limit, a client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
 const OLD_BYTES_MAX: u64 = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
-/// got an answer, is about to send a request: on a slow machine or network that takes a second or two.
+/// got a response, is about to send a request: on a slow machine or network that takes a second or two.
 const IDLE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// All connections of a server. Cheap to clone.
@@ -31,8 +31,8 @@ pub(super) struct Connections(Rc<RefCell<ConnectionTable>>);
 
 struct ConnectionTable {
     limit: usize,
-    last_number: u64,
-    /// By number, in the order of their arrival.
+    last_id: u64,
+    /// The connections by id, which is the order of their arrival.
     entries: BTreeMap<u64, Entry>,
     /// The number of connections from each address.
     addresses: BTreeMap<IpAddr, Rc<Cell<usize>>>,
@@ -41,17 +41,17 @@ struct ConnectionTable {
 struct Entry {
     from: IpAddr,
     /// The number of connections from the same address.
-    address_count: Rc<Cell<usize>>,
+    connections_from_address: Rc<Cell<usize>>,
     activity: Rc<Activity>,
-    /// The state when the connection was first seen stalled; `None` if it is not stalled.
-    stalled_at: Option<View>,
+    /// The cluster state when the connection was first seen stalled; `None` if the connection is not stalled.
+    view_at_stall: Option<View>,
     abort_handle: AbortHandle,
 }
 
 /// A connection's entry in [`Connections`], removed when this is dropped.
 pub(super) struct ConnectionSlot {
     connections: Connections,
-    number: u64,
+    id: u64,
     activity: Rc<Activity>,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Activity {
     has_begun: Cell<bool>,
     /// Whether a request may begin during the present poll of the connection's task.
     may_begin: Cell<bool>,
-    /// Whether a part of an answer waits until the client has read the parts before it.
+    /// Whether a part of a response waits until the client has read the parts before it.
     is_stalled: Cell<bool>,
 }
 
@@ -76,7 +76,7 @@ impl Connections {
     pub(super) fn new(limit: usize) -> Self {
         Self(Rc::new(RefCell::new(ConnectionTable {
             limit,
-            last_number: 0,
+            last_id: 0,
             entries: BTreeMap::new(),
             addresses: BTreeMap::new(),
         })))
@@ -84,14 +84,14 @@ impl Connections {
 
     /// Adds a connection, and closes another one if there are too many. The new connection must end when the returned
     /// registration is aborted.
-    pub(super) fn enter(&self, from: IpAddr) -> (ConnectionSlot, AbortRegistration) {
+    pub(super) fn add(&self, from: IpAddr) -> (ConnectionSlot, AbortRegistration) {
         let mut table = self.0.borrow_mut();
         while table.entries.len() >= table.limit.max(1) {
             table.close_one();
         }
         let (abort_handle, registration) = AbortHandle::new_pair();
-        let address_count = table.addresses.entry(from).or_default().clone();
-        address_count.set(address_count.get() + 1);
+        let connections_from_address = table.addresses.entry(from).or_default().clone();
+        connections_from_address.set(connections_from_address.get() + 1);
         let activity = Rc::new(Activity {
             is_in_progress: Cell::new(false),
             since: Cell::new(Instant::now()),
@@ -101,18 +101,18 @@ impl Connections {
         });
         let entry = Entry {
             from,
-            address_count,
+            connections_from_address,
             activity: activity.clone(),
-            stalled_at: None,
+            view_at_stall: None,
             abort_handle,
         };
-        table.last_number += 1;
-        let number = table.last_number;
-        table.entries.insert(number, entry);
+        table.last_id += 1;
+        let id = table.last_id;
+        table.entries.insert(id, entry);
         let connections = self.clone();
         let slot = ConnectionSlot {
             connections,
-            number,
+            id,
             activity,
         };
         (slot, registration)
@@ -127,16 +127,16 @@ impl Connections {
             .any(|entry| entry.activity.is_stalled())
     }
 
-    /// Closes the connections whose answers keep too much old state in memory, because their clients read too slowly.
+    /// Closes the connections whose responses keep too much old state in memory, because their clients read too slowly.
     /// Call it regularly.
     pub(super) fn close_outdated(&self, newest: &View) {
         for entry in self.0.borrow_mut().entries.values_mut() {
             if !entry.activity.is_stalled() {
-                entry.stalled_at = None;
+                entry.view_at_stall = None;
                 continue;
             }
-            let at = entry.stalled_at.get_or_insert_with(|| newest.clone());
-            if newest.bytes_gone_since(at) > OLD_BYTES_MAX {
+            let old_view = entry.view_at_stall.get_or_insert_with(|| newest.clone());
+            if newest.bytes_replaced_since(old_view) > OLD_BYTES_MAX {
                 tracing::debug!(from = %entry.from, "closing a connection: its client reads so slowly that the answer is outdated");
                 entry.abort_handle.abort();
             }
@@ -145,9 +145,10 @@ impl Connections {
 }
 
 impl ConnectionTable {
-    /// Closes one connection from the address that has the most connections. It chooses the one that has been idle
-    /// longest, or else the one with the oldest request, which is a watch. Clients that connect at the same time do not
-    /// close each other's connections.
+    /// Closes one connection from the address that has the most connections. It chooses the connection that has been
+    /// idle longest. If none is idle, it chooses the connection with the oldest request, which is usually a watch. A
+    /// new connection does not count as idle, so clients that connect at the same time do not close each other's
+    /// connections.
     fn close_one(&mut self) {
         let entries = self.entries.iter();
         let victim = entries.min_by_key(|(_, entry)| {
@@ -156,23 +157,25 @@ impl ConnectionTable {
                 since,
                 ..
             } = &*entry.activity;
-            let busiest_address_first = usize::MAX - entry.address_count.get();
+            let busiest_address_first = usize::MAX - entry.connections_from_address.get();
             let is_busy = is_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
             (busiest_address_first, is_busy, since.get())
         });
-        if let Some((&number, entry)) = victim {
+        if let Some((&id, entry)) = victim {
             tracing::debug!(from = %entry.from, "too many connections: closing one for a new one");
             entry.abort_handle.abort();
-            self.remove(number);
+            self.remove(id);
         }
     }
 
-    fn remove(&mut self, number: u64) {
-        let Some(entry) = self.entries.remove(&number) else {
+    fn remove(&mut self, id: u64) {
+        let Some(entry) = self.entries.remove(&id) else {
             return;
         };
-        entry.address_count.set(entry.address_count.get() - 1);
-        if entry.address_count.get() == 0 {
+        entry
+            .connections_from_address
+            .set(entry.connections_from_address.get() - 1);
+        if entry.connections_from_address.get() == 0 {
             self.addresses.remove(&entry.from);
         }
     }
@@ -187,7 +190,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.connections.0.borrow_mut().remove(self.number);
+        self.connections.0.borrow_mut().remove(self.id);
     }
 }
 
@@ -210,12 +213,12 @@ impl Activity {
         self.has_begun.replace(false)
     }
 
-    /// Whether a part of an answer waits for the client.
+    /// Whether a part of a response waits for the client.
     pub(super) fn is_stalled(&self) -> bool {
         self.is_stalled.get()
     }
 
-    /// Sets whether a part of an answer waits for the client.
+    /// Sets whether a part of a response waits for the client.
     pub(super) fn set_stalled(&self, is_stalled: bool) {
         self.is_stalled.set(is_stalled);
     }
@@ -248,16 +251,19 @@ mod tests {
     use super::*;
     use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
-    const ONE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
-    const OTHER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
+    const CLIENT_A: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const CLIENT_B: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
     /// Adds a connection after all others have become idle.
-    async fn enter(connections: &Connections, from: IpAddr) -> (ConnectionSlot, AbortRegistration) {
+    async fn add_later(
+        connections: &Connections,
+        from: IpAddr,
+    ) -> (ConnectionSlot, AbortRegistration) {
         advance(IDLE_THRESHOLD).await;
-        connections.enter(from)
+        connections.add(from)
     }
 
-    fn numbers(connections: &Connections) -> Vec<u64> {
+    fn open_ids(connections: &Connections) -> Vec<u64> {
         connections.0.borrow().entries.keys().copied().collect()
     }
 
@@ -267,22 +273,22 @@ mod tests {
         let connections = Connections::new(3);
         let mut slots = Vec::new();
         for _ in 0..3 {
-            slots.push(enter(&connections, ONE).await);
+            slots.push(add_later(&connections, CLIENT_A).await);
         }
         let watch = slots[0].0.activity().begin();
         advance(IDLE_THRESHOLD).await;
         drop(slots[1].0.activity().begin());
-        // The second has just got an answer; the third never sent a request.
-        slots.push(enter(&connections, ONE).await);
-        assert_eq!(numbers(&connections), [1, 2, 4]);
-        let others = [1, 3].map(|at: usize| slots[at].0.activity().begin());
-        slots.push(enter(&connections, ONE).await);
+        // Connection 1 has a watch, and connection 2 has just got a response. Connection 3 never sent a request.
+        slots.push(add_later(&connections, CLIENT_A).await);
+        assert_eq!(open_ids(&connections), [1, 2, 4]);
+        let newer_watches = [1, 3].map(|index: usize| slots[index].0.activity().begin());
+        slots.push(add_later(&connections, CLIENT_A).await);
         assert_eq!(
-            numbers(&connections),
+            open_ids(&connections),
             [2, 4, 5],
             "the oldest watch should be closed"
         );
-        drop((watch, others, slots));
+        drop((watch, newer_watches, slots));
         let table = connections.0.borrow();
         assert!(table.entries.is_empty() && table.addresses.is_empty());
     }
@@ -293,39 +299,39 @@ mod tests {
         let connections = Connections::new(6);
         let mut watches = Vec::new();
         for _ in 0..6 {
-            let slot = enter(&connections, ONE).await;
+            let slot = add_later(&connections, CLIENT_A).await;
             watches.push((slot.0.activity().begin(), slot));
         }
-        let new = [ONE; 3].map(|from| connections.enter(from));
-        assert_eq!(numbers(&connections), [4, 5, 6, 7, 8, 9]);
+        let new_slots = [CLIENT_A; 3].map(|from| connections.add(from));
+        assert_eq!(open_ids(&connections), [4, 5, 6, 7, 8, 9]);
         // Two of them send a request after a while, the third never does.
         advance(IDLE_THRESHOLD / 2).await;
-        let requests = [0, 1].map(|at: usize| new[at].0.activity().begin());
+        let requests = [0, 1].map(|index: usize| new_slots[index].0.activity().begin());
         advance(IDLE_THRESHOLD / 2).await;
-        let last = connections.enter(ONE);
-        assert_eq!(numbers(&connections), [4, 5, 6, 7, 8, 10]);
-        drop((requests, last, new, watches));
+        let last = connections.add(CLIENT_A);
+        assert_eq!(open_ids(&connections), [4, 5, 6, 7, 8, 10]);
+        drop((requests, last, new_slots, watches));
     }
 
     #[tokio::test]
     async fn client_with_most_connections_loses_one_first() {
         pause();
         let connections = Connections::new(3);
-        let first = enter(&connections, OTHER).await;
-        let mut greedy = Vec::new();
+        let single_slot = add_later(&connections, CLIENT_B).await;
+        let mut many_slots = Vec::new();
         for _ in 0..10 {
-            greedy.push(enter(&connections, ONE).await);
-            drop(greedy.last().unwrap().0.activity().begin());
+            many_slots.push(add_later(&connections, CLIENT_A).await);
+            drop(many_slots.last().unwrap().0.activity().begin());
         }
-        assert_eq!(numbers(&connections), [1, 10, 11]);
-        drop((first, greedy));
+        assert_eq!(open_ids(&connections), [1, 10, 11]);
+        drop((single_slot, many_slots));
     }
 
     #[tokio::test]
     async fn slow_reader_that_holds_an_old_state_in_memory_is_cut_off() {
         const LARGE: usize = 64 << 20;
         let mut store = Store::new();
-        let mut change = |sequence| {
+        let mut overwrite_value = |sequence| {
             let operation = Operation::Put {
                 key: "a".to_owned(),
                 value: vec![0; LARGE].into(),
@@ -344,16 +350,16 @@ mod tests {
             store.view()
         };
         let connections = Connections::new(3);
-        let [stalled, slow, quick] = [ONE; 3].map(|from| connections.enter(from));
-        let is_cut_off = |(_, abort_handle): &(ConnectionSlot, AbortRegistration)| {
-            abort_handle.handle().is_aborted()
+        let [stalled, slow, quick] = [CLIENT_A; 3].map(|from| connections.add(from));
+        let is_cut_off = |(_, registration): &(ConnectionSlot, AbortRegistration)| {
+            registration.handle().is_aborted()
         };
         stalled.0.activity().set_stalled(true);
         for sequence in 1..=6 {
             assert!(!is_cut_off(&stalled), "{sequence}");
             // The slow connection stalls too, but its client catches up at step 3.
             slow.0.activity().set_stalled(sequence != 3);
-            connections.close_outdated(&change(sequence));
+            connections.close_outdated(&overwrite_value(sequence));
         }
         assert!(is_cut_off(&stalled));
         assert!(!is_cut_off(&slow) && !is_cut_off(&quick));

@@ -7,20 +7,20 @@ use actix::{Message, Recipient};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::budget::{
-    Answers, Bodies, DECODED_AT_ONCE_MAX, LARGE_BODIES_MAX, LOGS_MAX, PERMIT_TIMEOUT,
+    Bodies, CONCURRENT_DECODES_MAX, LARGE_BODIES_MAX, LOG_READERS_MAX, MemoryBudget, PERMIT_TIMEOUT,
 };
 use super::connections::Connections;
 use super::continuation::Views;
-use super::discovery_cache::{CustomDiscovery, ExtensionDiscovery};
+use super::discovery_cache::{CustomDiscoveryCache, ExtensionDiscoveryCache};
 use super::documents::Documents;
-use super::extension_calls::Calls;
+use super::extension_calls::ExtensionCalls;
 use super::failure;
-use super::flow::{Flow, Flows, Seat};
-use super::metrics::{Metrics, refused_flows};
+use super::flow::{Flow, FlowControl, Seat};
+use super::metrics::{Metrics, register_flow_rejections};
 use super::policy_cache::PolicyCache;
 use super::state::State;
-use crate::actors::protocol::messages::{Consistency, Read, Submit, Subscription, Watch};
-use crate::resource::bound_objects::BoundMetadata;
+use crate::actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
+use crate::resource::bound_objects::BoundMetadataCache;
 use crate::resource::plan::may_need_webhooks;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Revision, View};
@@ -33,12 +33,12 @@ const DEFINITIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of one server, used by one thread.
 pub(super) struct Context {
-    /// The interfaces to the node.
+    /// The handles to the node's actors and to its environment.
     pub(super) state: State,
     /// Request metrics.
     pub(super) metrics: Metrics,
     /// The views (snapshots of the store) from which paginated lists continue.
-    pub(super) views: Views,
+    pub(super) list_views: Views,
     /// Bodies that are arriving or being processed.
     pub(super) bodies: Bodies,
     /// Limits how many large bodies are processed at once.
@@ -47,22 +47,22 @@ pub(super) struct Context {
     pub(super) collection_permits: Semaphore,
     /// Limits how many bodies are decoded on other threads at once.
     pub(super) decoding_permits: Semaphore,
-    /// The logs that are being read.
-    pub(super) logs: Connections,
+    /// The clients that are reading containers' logs.
+    pub(super) log_readers: Connections,
     /// Counts the memory of responses that clients have not read yet.
-    pub(super) answers: Answers,
+    pub(super) budget: MemoryBudget,
     /// The OpenAPI documents that were requested so far.
-    pub(super) documents: Documents,
+    pub(super) openapi_documents: Documents,
     /// Cached discovery responses that list custom resources.
-    pub(super) custom_discovery: CustomDiscovery,
+    pub(super) custom_discovery: CustomDiscoveryCache,
     /// Counts the open requests to extension API servers.
-    pub(super) calls: Calls,
+    pub(super) extension_calls: ExtensionCalls,
     /// Cached resource lists of extension API servers.
-    pub(super) extension_discovery: ExtensionDiscovery,
+    pub(super) extension_discovery: ExtensionDiscoveryCache,
     /// The cached RBAC policy and flow control configuration.
-    pub(super) rights: PolicyCache,
+    pub(super) policy_cache: PolicyCache,
     /// The cached metadata of large objects that tokens are bound to.
-    pub(super) bound_metadata: BoundMetadata,
+    pub(super) bound_metadata: BoundMetadataCache,
 }
 
 impl Context {
@@ -70,20 +70,22 @@ impl Context {
     pub(super) fn new(state: State) -> Self {
         Self {
             metrics: Metrics::new(&state.registry),
-            rights: PolicyCache::new(Flows::new(refused_flows(&state.registry))),
+            policy_cache: PolicyCache::new(FlowControl::new(register_flow_rejections(
+                &state.registry,
+            ))),
             state,
-            views: Views::default(),
+            list_views: Views::default(),
             bodies: Bodies::default(),
             large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
             collection_permits: Semaphore::new(1),
-            decoding_permits: Semaphore::new(DECODED_AT_ONCE_MAX),
-            logs: Connections::new(LOGS_MAX),
-            answers: Answers::default(),
-            documents: Documents::default(),
-            custom_discovery: CustomDiscovery::default(),
-            calls: Calls::default(),
-            bound_metadata: BoundMetadata::default(),
-            extension_discovery: ExtensionDiscovery::default(),
+            decoding_permits: Semaphore::new(CONCURRENT_DECODES_MAX),
+            log_readers: Connections::new(LOG_READERS_MAX),
+            budget: MemoryBudget::default(),
+            openapi_documents: Documents::default(),
+            custom_discovery: CustomDiscoveryCache::default(),
+            extension_calls: ExtensionCalls::default(),
+            bound_metadata: BoundMetadataCache::default(),
+            extension_discovery: ExtensionDiscoveryCache::default(),
         }
     }
 
@@ -103,13 +105,15 @@ impl Context {
         acquire(&self.large_body_permits, message).await
     }
 
-    /// Waits until a body may be decoded on another thread. Keep the permit until its memory is counted.
+    /// Waits until a body may be decoded on another thread. Keep the permit until the memory of the decoded body is
+    /// counted.
     pub(super) async fn acquire_decoding_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
         let message = "this node is busy with the bodies of other requests";
         acquire(&self.decoding_permits, message).await
     }
 
-    /// Waits until a collection may be deleted. All its objects are checked without a pause, which may take a second.
+    /// Waits until a collection may be deleted. Such a deletion checks all objects of the collection without yielding,
+    /// which may take a second.
     async fn acquire_collection_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
         let message = "this node is busy with the deletion of another collection";
         acquire(&self.collection_permits, message).await
@@ -134,7 +138,7 @@ impl Context {
         } else {
             None
         };
-        let large = if needs.has_large_body {
+        let large_body = if needs.has_large_body {
             Some(self.acquire_large_body_permit().await?)
         } else {
             None
@@ -142,7 +146,7 @@ impl Context {
         Ok(WritePermits {
             _seat: seat,
             _collection: collection,
-            _large: large,
+            _large_body: large_body,
         })
     }
 
@@ -157,7 +161,7 @@ impl Context {
         let view = self.view(Consistency::AtLeast(0)).await?;
         let stored = needs.key.as_deref().and_then(|key| view.get(key));
         let stored_bytes = stored.map_or(0, |record| record.value.len());
-        let _copies = self.answers.hold_copies(stored_bytes)?;
+        let _copies = self.budget.hold_copies(stored_bytes)?;
         if may_need_webhooks(&view, &request) {
             drop((view, permits));
             let admission = &self.state.admission;
@@ -171,14 +175,14 @@ impl Context {
         reply.unwrap_or_else(|| Err(Status::internal("a write was not answered")))
     }
 
-    /// Returns a view that is new enough.
+    /// Returns a view (a snapshot of the store) that is as new as `consistency` requires.
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
-        ask(&self.state.read, Read(consistency)).await?
+        ask(&self.state.get_view, GetView(consistency)).await?
     }
 
     /// Returns a view for reading the definitions of custom resources. It is linearizable, so that all nodes serve a
     /// new definition at once. Without a leader, this node's local view is used.
-    pub(super) async fn definitions(&self) -> Result<View, Status> {
+    pub(super) async fn definitions_view(&self) -> Result<View, Status> {
         let newest = self.view(Consistency::Linearizable);
         match tokio::time::timeout(DEFINITIONS_TIMEOUT, newest).await {
             Ok(Ok(view)) => Ok(view),
@@ -186,7 +190,7 @@ impl Context {
         }
     }
 
-    /// Subscribes to changes.
+    /// Subscribes to the changes after the revision `after`, for the keys that start with `prefix`.
     pub(super) async fn subscribe(
         &self,
         prefix: String,
@@ -211,7 +215,7 @@ pub(super) struct WriteNeeds {
 pub(super) struct WritePermits<'a> {
     _seat: Option<Seat>,
     _collection: Option<SemaphorePermit<'a>>,
-    _large: Option<SemaphorePermit<'a>>,
+    _large_body: Option<SemaphorePermit<'a>>,
 }
 
 async fn acquire<'a>(
@@ -229,8 +233,8 @@ where
     M: Message + Send + 'static,
     M::Result: Send,
 {
-    let deadline = Duration::from_secs(ANSWER_SECONDS_MAX);
-    match tokio::time::timeout(deadline, actor.send(message)).await {
+    let timeout = Duration::from_secs(ANSWER_SECONDS_MAX);
+    match tokio::time::timeout(timeout, actor.send(message)).await {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(_closed)) => Err(failure::stopping()),
         Err(_elapsed) => Err(failure::timeout(ANSWER_SECONDS_MAX)),

@@ -26,16 +26,16 @@ const OLD_BYTES_MAX: u64 = 32 << 20;
 
 /// Where a list continues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Token {
+pub(super) struct ContinueToken {
     /// The version of the format; tokens of other versions are refused.
     v: String,
-    /// The revision of the list; 0 for the newest.
+    /// The resource version (revision) of the list; 0 for the newest state.
     pub(super) rv: Revision,
     /// The first key of the next page.
     pub(super) start: String,
 }
 
-impl Token {
+impl ContinueToken {
     /// A token for the page that starts at a key.
     pub(super) fn new(revision: Revision, start: String) -> Self {
         Self {
@@ -47,7 +47,7 @@ impl Token {
 
     /// Encodes the token for a query string.
     pub(super) fn encode(&self) -> String {
-        let json = serde_json::to_vec(self).expect("strings and numbers have a JSON form");
+        let json = serde_json::to_vec(self).expect("strings and numbers can always be serialized");
         URL_SAFE_NO_PAD.encode(json)
     }
 
@@ -72,12 +72,12 @@ struct StoredView {
     view: View,
 }
 
-/// The views of tokens that may still be used, the oldest first.
+/// The views for which tokens were issued and may still be used. The oldest view comes first.
 #[derive(Default)]
 pub(super) struct Views(RefCell<VecDeque<StoredView>>);
 
 impl Views {
-    /// Stores a view, or delays its expiry.
+    /// Stores a view. If the view is already stored, its expiry is delayed.
     pub(super) fn insert(&self, view: &View, now: Duration) {
         let mut views = self.0.borrow_mut();
         views.retain(|stored| stored.expires_at > now && stored.view.revision() != view.revision());
@@ -109,7 +109,7 @@ impl Views {
     /// values that are no longer in the newest state.
     pub(super) fn expire(&self, newest: &View, now: Duration) {
         let is_within_limit =
-            |stored: &StoredView| newest.bytes_gone_since(&stored.view) <= OLD_BYTES_MAX;
+            |stored: &StoredView| newest.bytes_replaced_since(&stored.view) <= OLD_BYTES_MAX;
         (self.0.borrow_mut()).retain(|stored| stored.expires_at > now && is_within_limit(stored));
     }
 }
@@ -120,12 +120,21 @@ mod tests {
     use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
     #[test]
-    fn a_token_round_trips_and_a_changed_one_is_refused() {
-        let token = Token::new(7, "pods/default/web-1\0".to_owned());
+    fn a_token_round_trips_and_is_refused_for_another_prefix() {
+        let token = ContinueToken::new(7, "pods/default/web-1\0".to_owned());
         let text = token.encode();
-        assert_eq!(Token::decode(&text, "pods/default/").unwrap(), token);
-        assert_eq!(Token::decode(&text, "secrets/").unwrap_err().code, 400);
-        assert_eq!(Token::decode("nonsense", "pods/").unwrap_err().code, 400);
+        assert_eq!(
+            ContinueToken::decode(&text, "pods/default/").unwrap(),
+            token
+        );
+        assert_eq!(
+            ContinueToken::decode(&text, "secrets/").unwrap_err().code,
+            400
+        );
+        assert_eq!(
+            ContinueToken::decode("nonsense", "pods/").unwrap_err().code,
+            400
+        );
     }
 
     #[test]
@@ -153,6 +162,7 @@ mod tests {
         };
         let (views, now) = (Views::default(), Duration::ZERO);
         views.insert(&put(1), now);
+        // Each write replaces 1 MiB.
         let rewrites_max = OLD_BYTES_MAX >> 20;
         for sequence in 2..=rewrites_max + 1 {
             views.expire(&put(sequence), now);

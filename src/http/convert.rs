@@ -14,15 +14,17 @@ use crate::resource::Status;
 use crate::resource::custom::Resource;
 use crate::resource::kinds::registry::AnyKind;
 
-/// The limits of one request to the webhook. The limit in bytes is approximate.
-const OBJECTS_MAX: usize = 500;
-const BYTES_MAX: usize = 1 << 20;
+/// The most objects in one request to the webhook.
+const BATCH_OBJECTS_MAX: usize = 500;
+/// A request to the webhook is sent once its objects have this many bytes.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Converts stored values with the webhook, so that they can be read in the version of `kind`.
+/// Converts stored values with the webhook and caches the results, so that the values can later be read in the version
+/// of `kind`.
 ///
 /// # Errors
-/// Fails if the webhook does not convert them.
-pub(super) async fn convert(
+/// Fails if the webhook does not convert the values.
+pub(super) async fn convert_and_cache(
     context: &Context,
     flow: &Flow,
     kind: &AnyKind,
@@ -38,7 +40,7 @@ pub(super) async fn convert(
     for value in values {
         bytes += value.len();
         batch.push(value);
-        if bytes >= BYTES_MAX || batch.len() == OBJECTS_MAX {
+        if bytes >= BATCH_BYTES_MAX || batch.len() == BATCH_OBJECTS_MAX {
             convert_batch(context, flow, resource, std::mem::take(&mut batch), bytes).await?;
             bytes = 0;
         }
@@ -71,10 +73,8 @@ async fn convert_batch(
     };
     let view = context.view(Consistency::AtLeast(0)).await?;
     let response = context.state.admission.webhooks().ask(&view, &review);
-    let (response, owned_resource) = (
-        flow.without_seat(Box::pin(response)).await?,
-        resource.clone(),
-    );
+    let response = flow.without_seat(Box::pin(response)).await?;
+    let owned_resource = resource.clone();
     let cache_response = move || owned_resource.cache_conversions(&objects, &uid, &response);
     let cached = workers.run(bytes, cache_response).await?;
     cached.map_err(Status::internal)

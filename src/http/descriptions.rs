@@ -1,7 +1,7 @@
 //! Kubernetes' descriptions of the fields of built-in kinds, for `kubectl explain`.
 //!
-//! `resource/schema/generate.py --descriptions` writes the compressed text. It is unpacked whenever a document is made, which
-//! happens once for each group and version.
+//! `resource/schema/generate.py --descriptions` writes the compressed text. The text is unpacked whenever an OpenAPI
+//! document is built, which happens once for each group and version.
 
 use std::io::Read;
 
@@ -34,7 +34,8 @@ pub(super) fn add(document: &mut Value) {
         if let Some(Value::Object(schema)) = schema
             && let Ok(Value::String(description)) = serde_json::from_str(description)
         {
-            // If Kagero only stores a kind and does not act on it, a note about that comes first.
+            // If Kagero only stores a kind and does not act on it, the schema already has a note that says so. The note
+            // stays first.
             let full_text = match schema.get("description").and_then(Value::as_str) {
                 Some(note) => format!("{note}\n\n{description}"),
                 None => description,
@@ -59,7 +60,7 @@ mod tests {
                 group => format!("apis/{group}/{}", root.version),
             };
             let Some(document) = documents::build(&path) else {
-                continue; // reviews that have no path of their own
+                continue; // Some review kinds have no API path, and so no document.
             };
             let document: Value = serde_json::from_slice(&document).unwrap();
             let schema =

@@ -8,7 +8,7 @@ use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::accept::{self, Discovery};
+use super::accept::{self, DiscoveryForm};
 use super::answer;
 use super::call::header;
 use super::context::Context;
@@ -20,7 +20,8 @@ use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::discovery::{self, KUBERNETES_MINOR};
 use crate::store::View;
 
-/// `/version`. Clients compare it with their own version; Google's kubectl selects its binary by it.
+/// `/version`. Clients compare the server's version with their own. Google's kubectl wrapper uses the version to select
+/// a kubectl binary.
 pub(super) async fn version() -> HttpResponse {
     answer::value(&json!({
         "major": "1",
@@ -35,25 +36,25 @@ pub(super) async fn version() -> HttpResponse {
     }))
 }
 
-/// `/api`.
+/// `/api`: the versions of the core group.
 pub(super) async fn core(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    let legacy = || {
+    let legacy_versions = || {
         let mut versions = discovery::api_versions();
         versions["serverAddressByClientCIDRs"] =
             json!([{"clientCIDR": "0.0.0.0/0", "serverAddress": context.state.server_address}]);
         versions
     };
     match accept::discovery(header(request.headers(), ACCEPT)) {
-        Ok(Discovery::Legacy) => answer::value(&legacy()),
-        Ok(accepted @ Discovery::Aggregated(version)) => {
-            let list = groups_aggregated(true, &[], version);
-            response(accepted).body(list.to_string())
+        Ok(DiscoveryForm::Legacy) => answer::value(&legacy_versions()),
+        Ok(form @ DiscoveryForm::Aggregated(version)) => {
+            let list = aggregated_list(true, &[], version);
+            response_builder(form).body(list.to_string())
         }
         Err(status) => answer::failure(&status),
     }
 }
 
-/// `/apis`.
+/// `/apis`: all other groups, including those of custom resources and extension API servers.
 pub(super) async fn groups(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
     let answer = list_groups(&request, &context).await;
     answer.unwrap_or_else(|status| answer::failure(&status))
@@ -63,20 +64,22 @@ async fn list_groups(
     request: &HttpRequest,
     context: &web::Data<Context>,
 ) -> Result<HttpResponse, Status> {
-    let accepted = accept::discovery(header(request.headers(), ACCEPT))?;
-    let view = context.definitions().await?;
+    let form = accept::discovery(header(request.headers(), ACCEPT))?;
+    let view = context.definitions_view().await?;
     let servers = Extension::all(&view, None);
-    let (format, extension_groups) = match accepted {
-        Discovery::Legacy => ("list", extensions::groups(&servers)),
-        Discovery::Aggregated(version) => {
-            let extension_groups = extension::aggregated(context, &view, &servers).await;
+    let (format, extension_groups) = match form {
+        DiscoveryForm::Legacy => ("list", extensions::groups(&servers)),
+        DiscoveryForm::Aggregated(version) => {
+            let extension_groups = extension::aggregated_groups(context, &view, &servers).await;
             (version, extension_groups)
         }
     };
     let build = move |custom: &[Resource], extension_groups: Vec<Value>| {
-        let (mut list, field) = match accepted {
-            Discovery::Legacy => (discovery::api_group_list(custom), "groups"),
-            Discovery::Aggregated(version) => (groups_aggregated(false, custom, version), "items"),
+        let (mut list, field) = match form {
+            DiscoveryForm::Legacy => (discovery::api_group_list(custom), "groups"),
+            DiscoveryForm::Aggregated(version) => {
+                (aggregated_list(false, custom, version), "items")
+            }
         };
         if let Value::Array(groups) = &mut list[field] {
             extensions::merge(groups, extension_groups);
@@ -86,19 +89,20 @@ async fn list_groups(
     let body = context
         .cached_response(view, format, extension_groups, build)
         .await?;
-    answer::large(&mut response(accepted), body, &context.answers)
+    answer::with_large_body(&mut response_builder(form), body, &context.budget)
 }
 
-fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
-    let mut list = discovery::aggregated(core, custom);
+/// The `APIGroupDiscoveryList` for `/api` if `is_core` is set, otherwise for `/apis`.
+fn aggregated_list(is_core: bool, custom: &[Resource], version: &str) -> Value {
+    let mut list = discovery::aggregated(is_core, custom);
     list["apiVersion"] = format!("apidiscovery.k8s.io/{version}").into();
     list
 }
 
-fn response(accepted: Discovery) -> HttpResponseBuilder {
-    let content_type = match accepted {
-        Discovery::Legacy => "application/json".to_owned(),
-        Discovery::Aggregated(version) => {
+fn response_builder(form: DiscoveryForm) -> HttpResponseBuilder {
+    let content_type = match form {
+        DiscoveryForm::Legacy => "application/json".to_owned(),
+        DiscoveryForm::Aggregated(version) => {
             format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList")
         }
     };
@@ -107,8 +111,8 @@ fn response(accepted: Discovery) -> HttpResponseBuilder {
     builder
 }
 
-/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` holds the definitions of custom resources; it is
-/// `None` if they are not needed.
+/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` holds the definitions of custom resources. `view` is
+/// `None` for a built-in group.
 pub(super) async fn group(
     context: &Context,
     method: &Method,
@@ -124,8 +128,8 @@ pub(super) async fn group(
     let servers = servers.map(|view| Extension::all(view, Some(group)));
     let extension_groups = extensions::groups(&servers.unwrap_or_default());
     let (group, version) = (group.to_owned(), version.map(str::to_owned));
-    let bytes = view.as_ref();
-    let bytes = bytes.map_or(0, |view| custom::work_bytes(view, Some(&group)));
+    let work_bytes = view.as_ref();
+    let work_bytes = work_bytes.map_or(0, |view| custom::work_bytes(view, Some(&group)));
     let build = move || {
         let custom = view.map(|view| custom::all(&view, Some(&group)));
         let custom = custom.unwrap_or_default();
@@ -142,23 +146,24 @@ pub(super) async fn group(
         };
         document.map(|document| document.to_string())
     };
-    let document = context.state.workers.run(bytes, build).await?;
+    let document = context.state.workers.run(work_bytes, build).await?;
     let document =
         document.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }
-    answer::large(
-        &mut response(Discovery::Legacy),
+    answer::with_large_body(
+        &mut response_builder(DiscoveryForm::Legacy),
         document.into(),
-        &context.answers,
+        &context.budget,
     )
 }
 
 impl Context {
     /// Returns the response that `build` creates from all custom resources and from the groups of extension API
-    /// servers. There may be thousands of definitions with a hundred megabytes. So the response is built on another
-    /// thread, for one client at a time, and is cached until a definition or `extension_groups` changes.
+    /// servers. There may be thousands of definitions, with a hundred megabytes in total. So the response is built on
+    /// another thread, for one client at a time, and is cached under the key `format` until a definition or
+    /// `extension_groups` changes.
     pub(super) async fn cached_response(
         &self,
         view: View,
@@ -166,20 +171,23 @@ impl Context {
         extension_groups: Vec<Value>,
         build: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
-        let stamp = custom::definitions_version(&view);
+        let definitions_version = custom::definitions_version(&view);
         let mut cache = self.custom_discovery.0.lock().await;
-        let cached = cache.take().filter(|(cached, _)| *cached == stamp);
-        let (_, responses) = cache.insert(cached.unwrap_or_else(|| (stamp, BTreeMap::new())));
-        if let Some((cached, body)) = responses.get(format)
-            && *cached == extension_groups
+        let cached = cache
+            .take()
+            .filter(|(version, _)| *version == definitions_version);
+        let (_, responses) =
+            cache.insert(cached.unwrap_or_else(|| (definitions_version, BTreeMap::new())));
+        if let Some((cached_groups, body)) = responses.get(format)
+            && *cached_groups == extension_groups
         {
             return Ok(body.clone());
         }
-        let bytes = custom::work_bytes(&view, None).max(LONG_BYTES_MIN);
-        let cached = extension_groups.clone();
+        let work_bytes = custom::work_bytes(&view, None).max(LONG_BYTES_MIN);
+        let cached_groups = extension_groups.clone();
         let build = move || build(&custom::all(&view, None), extension_groups);
-        let body: Bytes = self.state.workers.run(bytes, build).await?.into();
-        responses.insert(format, (cached, body.clone()));
+        let body: Bytes = self.state.workers.run(work_bytes, build).await?.into();
+        responses.insert(format, (cached_groups, body.clone()));
         Ok(body)
     }
 }

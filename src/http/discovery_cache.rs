@@ -11,22 +11,26 @@ use crate::store::Revision;
 
 /// The responses that list all custom resources. They are valid until a definition changes.
 #[derive(Default)]
-pub(super) struct CustomDiscovery(pub(super) Mutex<Option<(Stamp, ResponsesByFormat)>>);
+pub(super) struct CustomDiscoveryCache(
+    pub(super) Mutex<Option<(DefinitionsVersion, ResponsesByFormat)>>,
+);
 
 /// For each response format: the groups of extension API servers that the response includes, and its body.
 type ResponsesByFormat = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
 
-/// Changes whenever a definition changes: see [`crate::resource::custom::definitions_version`].
-type Stamp = (usize, Revision);
+/// The number of CustomResourceDefinitions and their newest revision. See
+/// [`crate::resource::custom::definitions_version`].
+type DefinitionsVersion = (usize, Revision);
 
-/// The last response of each extension API server, by the name of its APIService. One request at a time refreshes them.
+/// The last response of each extension API server, by the name of its APIService. The mutex lets only one request at a
+/// time refresh the responses.
 #[derive(Default)]
-pub(super) struct ExtensionDiscovery(pub(super) Mutex<BTreeMap<String, ServerResources>>);
+pub(super) struct ExtensionDiscoveryCache(pub(super) Mutex<BTreeMap<String, ServerResources>>);
 
 /// The cached resource list of one extension API server.
 pub(super) struct ServerResources {
-    /// The revision of the last change of its APIService.
-    pub(super) changed: Revision,
+    /// The revision of the last change of the server's APIService.
+    pub(super) api_service_revision: Revision,
     /// When the list must be fetched again.
     pub(super) expires_at: Instant,
     pub(super) resources: Vec<Value>,

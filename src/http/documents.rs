@@ -20,9 +20,10 @@ pub(super) struct Documents {
 
 /// The list of documents.
 pub(super) struct Index {
-    /// As JSON.
+    /// The response body of `/openapi/v3`.
     pub(super) body: Bytes,
-    /// The hash of each document by its path, `api/v1` or `apis/<group>/<version>`. It is part of the document's URL.
+    /// The hash of each document, by the document's path (`api/v1` or `apis/<group>/<version>`). The hash is part of
+    /// the document's URL.
     pub(super) hashes: BTreeMap<String, String>,
 }
 
@@ -35,6 +36,7 @@ impl Documents {
             let paths = value["paths"].as_object().into_iter().flatten();
             let path_and_hash = |(path, entry): (&String, &Value)| {
                 let url = entry["serverRelativeURL"].as_str()?;
+                // The URL ends with `?hash=<hash>`.
                 Some((path.clone(), url.rsplit('=').next()?.to_owned()))
             };
             Index {
@@ -57,7 +59,7 @@ impl Documents {
     }
 }
 
-/// Builds the document at a path, as JSON. It takes some ten milliseconds.
+/// Builds the document at a path, as JSON. This takes tens of milliseconds.
 pub(super) fn build(path: &str) -> Option<Vec<u8>> {
     let (group, version) = match path.split('/').collect::<Vec<_>>()[..] {
         ["api", version] => ("", version),

@@ -8,26 +8,26 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Node;
 
-use super::audit::Unanswered;
+use super::audit::DisconnectGuard;
 use super::context::{Context, WriteNeeds, WritePermits};
 use super::identity::Identity;
 use super::{answer, body};
 use crate::actors::protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
-use crate::actors::protocol::registration::{announce, registered};
+use crate::actors::protocol::registration::{announce_termination, read_registration};
 use crate::resource::cache::nodes::TerminationNotice;
 use crate::resource::{Request, Status};
 
-/// Answers a POST of an [`Evict`] with the announcement.
+/// Handles the POST of an [`Evict`] request. The response describes the termination notice that was written.
 pub(super) async fn evict(
     request: HttpRequest,
     context: web::Data<Context>,
     payload: web::Payload,
 ) -> HttpResponse {
-    let unanswered = Unanswered::new(&context, &request);
-    let evicted = try_evict(&request, &context, payload).await;
-    unanswered.answered();
-    match evicted {
-        Ok(evicted) => HttpResponse::Ok().json(evicted),
+    let audit_guard = DisconnectGuard::new(&context, &request);
+    let result = try_evict(&request, &context, payload).await;
+    audit_guard.disarm();
+    match result {
+        Ok(response) => HttpResponse::Ok().json(response),
         Err(status) => answer::failure(&status),
     }
 }
@@ -44,7 +44,7 @@ async fn try_evict(
         let why = format!("inMs: {in_ms} is more than {EVICT_MS_MAX}, a day");
         return Err(Status::bad_request(why));
     }
-    let incarnation = incarnation(context, &node).await?;
+    let incarnation = current_incarnation(context, &node).await?;
     let since = context.wall();
     let notice = TerminationNotice {
         incarnation,
@@ -52,13 +52,17 @@ async fn try_evict(
         deadline: since + Duration::from_millis(in_ms),
     };
     let user = Identity::of(request)?.user;
-    let write = Request {
+    let write_request = Request {
         user: user.name,
         groups: user.groups,
-        ..announce(&node, Some(&notice))
+        ..announce_termination(&node, Some(&notice))
     };
     context
-        .submit(write, WritePermits::default(), &WriteNeeds::default())
+        .submit(
+            write_request,
+            WritePermits::default(),
+            &WriteNeeds::default(),
+        )
         .await?;
     tracing::warn!(
         node,
@@ -75,13 +79,13 @@ async fn try_evict(
 
 /// The incarnation of a node: the ID of its current process. If the node restarts before the announcement is written,
 /// the announcement does not apply to the new process.
-async fn incarnation(context: &Context, name: &str) -> Result<String, Status> {
+async fn current_incarnation(context: &Context, name: &str) -> Result<String, Status> {
     let view = context.view(Consistency::Linearizable).await?;
     let not_found = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));
     let record = view.get(&format!("nodes//{name}")).ok_or_else(not_found)?;
     let node: Node = serde_json::from_slice(&record.value)
         .map_err(|error| Status::internal(format!("node {name:?} cannot be read: {error}")))?;
-    let (incarnation, _) = registered(&node).ok_or_else(|| {
+    let (incarnation, _) = read_registration(&node).ok_or_else(|| {
         let why = format!("node {name:?} has no kagero process: delete it instead");
         Status::new(409, "Conflict", why)
     })?;

@@ -22,12 +22,12 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::call::Call;
 use super::context::ask;
 use super::logs;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use super::query::Query;
 use super::read;
 use super::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{Incoming, Reader, Writer};
-use crate::actors::api::ports::open;
+use crate::actors::api::ports::open_stream_message;
 use crate::actors::protocol::messages::Consistency;
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
@@ -58,44 +58,45 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most pings that wait for a pong. More are dropped, because one pong is enough.
 const PINGS_MAX: usize = 4;
 /// The longest message about the terminal's size, in bytes.
-const SIZE_BYTES_MAX: usize = 256;
+const RESIZE_BYTES_MAX: usize = 256;
 
-/// Answers `GET …/pods/<name>/exec` and `…/attach`, and POST, which older clients use.
+/// Handles a request to `…/pods/<name>/exec` or `…/attach`. Newer clients use GET, and older clients use POST.
 pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let pod = read_pod(&call).await?;
-    let container = logs::container(&pod, call.query.text("container"))?;
-    let target = target(&call, container)?;
-    let open = open(&pod, target)?;
+    let container = logs::select_container(&pod, call.query.text("container"))?;
+    let target = stream_target(&call, container)?;
+    let open_message = open_stream_message(&pod, target)?;
     let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => upgrade_request.choose(&PROTOCOLS)?,
         UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[by_spdy::PROTOCOL])?,
     };
-    let options = options(&call.query, &open.target);
-    let kind = match open.target {
+    let options = admission_options(&call.query, &open_message.target);
+    let kind = match open_message.target {
         StreamTarget::Attach { .. } => "PodAttachOptions",
         _ => "PodExecOptions",
     };
-    call.permit(kind, options).await?;
-    // With SPDY, clients open one stream for errors and one for each of these flags.
+    call.admit_connect(kind, options).await?;
+    // With SPDY, clients open one stream for errors and one for each of these flags that is set. With a terminal, there
+    // is no stream for `stderr`.
     let flags = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.flag(name));
     let [_, _, stderr, tty] = flags;
     let stream_count = 1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
     let is_spdy = matches!(upgrade_request, UpgradeRequest::Spdy { .. });
-    let reservation = call.context.answers.hold_stream()?;
-    let guard = call.context.metrics.stream(Label {
+    let reservation = call.context.budget.hold_stream()?;
+    let guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.label
     });
-    let streams = call.context.state.streams.clone();
+    let stream_opener = call.context.state.streams.clone();
     Ok(call
         .upgrade
         .accept(&upgrade_request, protocol, async move |stream| {
             let _guards = (reservation, guard);
             let result = if is_spdy {
-                by_spdy::serve_session(stream, stream_count, &streams, open).await
+                by_spdy::serve_session(stream, stream_count, &stream_opener, open_message).await
             } else {
-                serve_session(stream, protocol, &streams, open).await
+                serve_session(stream, protocol, &stream_opener, open_message).await
             };
             if let Err(error) = result {
                 tracing::debug!(%error, "a client of a container disconnected");
@@ -110,7 +111,7 @@ pub(super) async fn read_pod(call: &Call) -> Result<Value, Status> {
     read::decode(call, record).await
 }
 
-fn target(call: &Call, container: String) -> Result<StreamTarget, Status> {
+fn stream_target(call: &Call, container: String) -> Result<StreamTarget, Status> {
     let query: &Query = &call.query;
     let (stdin, terminal) = (query.flag("stdin"), query.flag("tty"));
     if call.path.subresource.as_deref() == Some("attach") {
@@ -130,7 +131,7 @@ fn target(call: &Call, container: String) -> Result<StreamTarget, Status> {
 }
 
 /// The request's options, as admission webhooks receive them.
-fn options(query: &Query, target: &StreamTarget) -> Value {
+fn admission_options(query: &Query, target: &StreamTarget) -> Value {
     let mut options = json!({});
     for flag in ["stdin", "stdout", "stderr", "tty"] {
         if query.flag(flag) {
@@ -146,26 +147,27 @@ fn options(query: &Query, target: &StreamTarget) -> Value {
     options
 }
 
+/// Runs a session over a WebSocket: forwards input and output, and finally sends the exit status.
 async fn serve_session(
     stream: BoxStream,
     protocol: &str,
-    streams: &Recipient<OpenStream>,
-    open: OpenStream,
+    stream_opener: &Recipient<OpenStream>,
+    open_message: OpenStream,
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let has_input = has_piped_stdin(&open.target);
+    let has_input = has_piped_stdin(&open_message.target);
     // Clients wait for a first message, which shows that the connection is open.
     writer.send_on(STDOUT, b"").await?;
-    let outcome = match open_stream(streams, open).await {
+    let final_status = match open_stream(stream_opener, open_message).await {
         Ok(Exec {
             stdin,
             size,
             mut output,
         }) => {
             let (pings, pending_pings) = mpsc::channel(PINGS_MAX);
-            let client = Client { stdin, size, pings };
-            let mut forwarding = pin!(client.forward_input(&mut reader));
+            let sinks = InputSinks { stdin, size, pings };
+            let mut forwarding = pin!(sinks.forward_input(&mut reader));
             tokio::select! {
                 biased;
                 result = send_output(&mut writer, &mut output, pending_pings) => match result {
@@ -191,10 +193,10 @@ async fn serve_session(
     };
     if [V5, V4].contains(&protocol) {
         writer
-            .send_on(STATUS, outcome.to_string().as_bytes())
+            .send_on(STATUS, final_status.to_string().as_bytes())
             .await?;
-    } else if outcome["status"] != "Success" {
-        let text = outcome["message"].as_str().unwrap_or_default();
+    } else if final_status["status"] != "Success" {
+        let text = final_status["message"].as_str().unwrap_or_default();
         writer.send_on(STATUS, text.as_bytes()).await?;
     }
     writer.close().await?;
@@ -204,8 +206,11 @@ async fn serve_session(
     Ok(())
 }
 
-async fn open_stream(streams: &Recipient<OpenStream>, open: OpenStream) -> Result<Exec, Status> {
-    ask(streams, open).await?
+async fn open_stream(
+    stream_opener: &Recipient<OpenStream>,
+    open_message: OpenStream,
+) -> Result<Exec, Status> {
+    ask(stream_opener, open_message).await?
 }
 
 /// Whether the target is a command with standard input, but without a terminal.
@@ -275,8 +280,8 @@ async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
     }
 }
 
-/// Where a client's messages go.
-struct Client {
+/// The channels to which a client's messages are forwarded.
+struct InputSinks {
     stdin: Option<mpsc::Sender<Bytes>>,
     size: Option<watch::Sender<TerminalSize>>,
     pings: mpsc::Sender<Bytes>,
@@ -284,20 +289,20 @@ struct Client {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Size {
+struct ResizeMessage {
     width: u16,
     height: u16,
 }
 
-impl Client {
+impl InputSinks {
     /// Forwards the client's messages until it disconnects.
     async fn forward_input<R: tokio::io::AsyncRead + Unpin>(
         mut self,
         reader: &mut Reader<R>,
     ) -> io::Result<()> {
-        let (mut channel, mut size) = (None, Vec::new());
+        let (mut channel, mut resize_message) = (None, Vec::new());
         while let Some(incoming) = reader.next().await? {
-            let (mut bytes, begins, ends) = match incoming {
+            let (mut bytes, is_first, is_last) = match incoming {
                 Incoming::Ping(ping) => {
                     // If the queue is full, a pong is about to be sent anyway.
                     let _ = self.pings.try_send(ping);
@@ -305,22 +310,22 @@ impl Client {
                 }
                 Incoming::Piece {
                     bytes,
-                    begins,
-                    ends,
-                } => (bytes, begins, ends),
+                    is_first,
+                    is_last,
+                } => (bytes, is_first, is_last),
             };
-            if begins {
-                (channel, size) = (None, Vec::new());
+            if is_first {
+                (channel, resize_message) = (None, Vec::new());
             }
             if bytes.is_empty() {
                 continue;
             }
             match *channel.get_or_insert_with(|| bytes.get_u8()) {
-                STDIN if !bytes.is_empty() => self.write(bytes).await,
-                RESIZE if size.len() + bytes.len() <= SIZE_BYTES_MAX => {
-                    size.extend(bytes);
-                    if ends {
-                        self.resize(&size);
+                STDIN if !bytes.is_empty() => self.write_stdin(bytes).await,
+                RESIZE if resize_message.len() + bytes.len() <= RESIZE_BYTES_MAX => {
+                    resize_message.extend(bytes);
+                    if is_last {
+                        self.resize(&resize_message);
                     }
                 }
                 CLOSE if *bytes == [STDIN] => self.stdin = None,
@@ -334,7 +339,7 @@ impl Client {
     /// Resizes the terminal. `message` looks like `{"Width": 80, "Height": 24}`.
     fn resize(&self, message: &[u8]) {
         let size = serde_json::from_slice(message).ok();
-        if let (Some(Size { width, height }), Some(sizes)) = (size, &self.size) {
+        if let (Some(ResizeMessage { width, height }), Some(sizes)) = (size, &self.size) {
             sizes.send_replace(TerminalSize {
                 rows: height,
                 columns: width,
@@ -342,7 +347,7 @@ impl Client {
         }
     }
 
-    async fn write(&mut self, bytes: Bytes) {
+    async fn write_stdin(&mut self, bytes: Bytes) {
         if let Some(stdin) = &self.stdin
             && stdin.send(bytes).await.is_err()
         {
@@ -360,14 +365,14 @@ mod tests {
 
     use super::*;
 
-    /// Runs a command that reads its whole input and then reports it to the test.
-    struct Node(mpsc::Sender<Vec<u8>>);
+    /// Simulates a command that reads its whole input and then sends that input to the test.
+    struct FakeNode(mpsc::Sender<Vec<u8>>);
 
-    impl Actor for Node {
+    impl Actor for FakeNode {
         type Context = Context<Self>;
     }
 
-    impl Handler<OpenStream> for Node {
+    impl Handler<OpenStream> for FakeNode {
         type Result = Result<Exec, Status>;
 
         fn handle(&mut self, _: OpenStream, _: &mut Context<Self>) -> Self::Result {
@@ -375,9 +380,9 @@ mod tests {
             let (sender, output) = mpsc::channel(1);
             let inputs = self.0.clone();
             actix_rt::spawn(async move {
-                let mut all = Vec::new();
+                let mut whole_input = Vec::new();
                 while let Some(piece) = input.recv().await {
-                    all.extend_from_slice(&piece);
+                    whole_input.extend_from_slice(&piece);
                     // The command waits until its output is taken, and is killed when its output is closed.
                     for _ in 0..3 {
                         let piece = ExecOutput::Stdout(Bytes::from_static(b"..."));
@@ -386,7 +391,7 @@ mod tests {
                         }
                     }
                 }
-                let _ = inputs.send(all).await;
+                let _ = inputs.send(whole_input).await;
                 let _ = sender.send(ExecOutput::Ended(Ok(0))).await;
             });
             Ok(Exec {
@@ -399,12 +404,12 @@ mod tests {
 
     /// Starts a session that runs `tar`, and sends `abab` as its input. Returns the client's end of the connection and
     /// the server's task. `unread_max` is how many unread bytes the connection can buffer.
-    async fn client(
+    async fn start_session(
         inputs: mpsc::Sender<Vec<u8>>,
         unread_max: usize,
     ) -> (DuplexStream, JoinHandle<std::io::Result<()>>) {
-        let node = Node(inputs).start().recipient();
-        let open = OpenStream {
+        let node = FakeNode(inputs).start().recipient();
+        let open_message = OpenStream {
             node: "n1".to_owned(),
             namespace: "default".to_owned(),
             pod: "web".to_owned(),
@@ -417,27 +422,29 @@ mod tests {
             },
         };
         let (mut client, server) = tokio::io::duplex(unread_max);
-        let connection =
-            actix_rt::spawn(async move { serve_session(Box::new(server), V4, &node, open).await });
-        // Channel 0 and two bytes, twice. The masks are zero.
+        let server_task = actix_rt::spawn(async move {
+            serve_session(Box::new(server), V4, &node, open_message).await
+        });
+        // Two binary WebSocket frames. Each has two header bytes, a mask of four zeros, channel 0 and the data `ab`.
         let frames = [0x82, 0x83, 0, 0, 0, 0, 0, b'a', b'b'].repeat(2);
         client.write_all(&frames).await.unwrap();
-        (client, connection)
+        (client, server_task)
     }
 
     /// Ansible's `k8s_cp` behaves like this.
     #[actix::test]
     async fn a_command_reads_the_input_sent_before_its_client_disconnected() {
         let (inputs, mut received) = mpsc::channel(1);
-        let (mut client, connection) = client(inputs, 1 << 10).await;
-        client.write_all(&[0x88, 0x80, 0, 0, 0, 0]).await.unwrap();
+        let (mut client, server_task) = start_session(inputs, 1 << 10).await;
+        let close_frame = [0x88, 0x80, 0, 0, 0, 0];
+        client.write_all(&close_frame).await.unwrap();
         assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
-        connection.await.unwrap().unwrap();
+        server_task.await.unwrap().unwrap();
         let mut received_frames = Vec::new();
         client.read_to_end(&mut received_frames).await.unwrap();
         assert!(
             received_frames.ends_with(&[0x88, 2, 3, 232]),
-            "the last frame must be a normal close: {received_frames:?}"
+            "the last frame must be a close frame with code 1000 (normal): {received_frames:?}"
         );
     }
 
@@ -445,10 +452,10 @@ mod tests {
     async fn a_command_keeps_reading_after_its_client_stops_taking_output() {
         let (inputs, mut received) = mpsc::channel(1);
         // The buffer is smaller than the command's output, so some output is still unsent when the client leaves.
-        let (mut client, connection) = client(inputs, 16).await;
+        let (mut client, server_task) = start_session(inputs, 16).await;
         client.read_u8().await.unwrap(); // the first byte shows that the session has started
         drop(client);
         assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
-        assert!(connection.await.unwrap().is_err());
+        assert!(server_task.await.unwrap().is_err());
     }
 }

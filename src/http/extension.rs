@@ -1,8 +1,8 @@
 //! API aggregation: forwards requests to the extension API servers that APIServices register.
 //!
 //! This node authenticates and authorizes the user, and sends the user's name to the extension server in headers. The
-//! server trusts these headers because this node presents a client certificate. The server reads the certificate's
-//! authority from the ConfigMap `extension-apiserver-authentication`. Forwarded requests have their own limits and
+//! server trusts these headers because this node presents a client certificate. The server reads the CA of that
+//! certificate from the ConfigMap `extension-apiserver-authentication`. Forwarded requests have their own limits and
 //! timeouts, so a server that hangs or sends endlessly harms only its own clients.
 //!
 //! WebSockets are not supported. Each request opens its own connection to the extension server.
@@ -21,14 +21,14 @@ use hyper::body::Incoming;
 use hyper::header::HeaderName;
 use hyper::{HeaderMap, StatusCode};
 
-pub(super) use lists::aggregated;
+pub(super) use lists::aggregated_groups;
 
 use self::request_info::RequestInfo;
 use super::budget::CompleteBody;
-use super::connection::WriteLimit;
+use super::connection::SharedWriteTimeout;
 use super::context::Context;
 use super::identity::Identity;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use super::proxy;
 use super::query::Query;
 use super::rights::{self, WhileAllowed};
@@ -40,19 +40,19 @@ use crate::store::View;
 
 /// How long a server may take to start its response. This is Kubernetes' timeout for a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an answer that is not a watch may last.
+/// How long a response may last, unless the request is long-running, such as a watch.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Prefixes of the headers that identify the user or may contain a token (`Sec-WebSocket-Protocol`). They are removed
-/// from the client's request, because only this node may identify the user. `_` is matched like `-`, because some
-/// servers treat them as equal.
-const IDENTITY_HEADERS: [&str; 4] = [
+/// Prefixes of the headers that identify the user or may contain a token (`Sec-WebSocket-Protocol`). These headers are
+/// removed from the client's request, because only this node may identify the user. `_` is matched like `-`, because
+/// some servers treat them as equal.
+const IDENTITY_HEADER_PREFIXES: [&str; 4] = [
     "x-remote-",
     "x-forwarded-",
     "impersonate-",
     "sec-websocket-",
 ];
 
-/// Forwards a request and returns the server's response. Services are looked up in the view.
+/// Forwards a request and returns the server's response. The server's Service is looked up in `view`.
 pub(super) async fn forward(
     context: web::Data<Context>,
     identity: Identity,
@@ -68,14 +68,15 @@ pub(super) async fn forward(
         .authorize_and_take_seat(&identity, request, &info.access())
         .await?
         .release_seat();
-    let label = Label {
+    let label = RequestLabels {
         verb: info.label(request.method()),
         resource: "extensions",
     };
     request.extensions_mut().insert(label);
-    let call = context.calls.begin(&extension.name)?;
+    let call_guard = context.extension_calls.begin(&extension.name)?;
     let target = proxy::Target::unprefixed(uri);
-    let mut outgoing = proxy::request(request.headers(), request.method(), &target, body.bytes())?;
+    let mut outgoing =
+        proxy::upstream_request(request.headers(), request.method(), &target, body.bytes())?;
     remove_identity_headers(outgoing.headers_mut());
     let unavailable = |why: &str| {
         let (namespace, name) = &extension.service;
@@ -94,22 +95,22 @@ pub(super) async fn forward(
     if let Some(why) = rejection_reason(upstream.status()) {
         return Err(unavailable(why));
     }
-    let limit = request.extensions().get::<WriteLimit>().cloned();
+    let write_timeout = request.extensions().get::<SharedWriteTimeout>().cloned();
     // A watch may be idle for hours.
-    let lifted_limit = limit
+    let no_timeout = write_timeout
         .filter(|_| info.is_long_running())
-        .map(|limit| limit.lift());
-    let guards = (call, context.metrics.stream(label), lifted_limit);
-    let response = proxy::response(upstream, &target, &context.answers, guards).await;
+        .map(|timeout| timeout.disable());
+    let guards = (call_guard, context.metrics.begin_stream(label), no_timeout);
+    let response = proxy::client_response(upstream, &target, &context.budget, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let end_of_response = Box::pin(async move {
         let access = info.access();
-        let lost = rights::until_permission_lost(&context, &identity, &access);
+        let permission_lost = rights::until_permission_lost(&context, &identity, &access);
         if info.is_long_running() {
-            lost.await;
+            permission_lost.await;
         } else {
             // The response ends at the timeout, or when the user loses the permission.
-            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, lost).await;
+            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, permission_lost).await;
         }
     });
     Ok(response.map_body(|_, body| {
@@ -137,7 +138,7 @@ fn rejection_reason(code: StatusCode) -> Option<&'static str> {
 fn remove_identity_headers(headers: &mut HeaderMap) {
     let is_identity_header = |name: &&HeaderName| {
         let name = name.as_str().replace('_', "-");
-        IDENTITY_HEADERS
+        IDENTITY_HEADER_PREFIXES
             .iter()
             .any(|prefix| name.starts_with(prefix))
     };

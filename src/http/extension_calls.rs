@@ -1,4 +1,4 @@
-//! [`Calls`]: limits the number of open requests to extension API servers. These requests do not count towards the
+//! [`ExtensionCalls`]: limits the number of open requests to extension API servers. These requests do not count towards the
 //! limits for Kagero's own requests or for connections to pods.
 
 use std::cell::RefCell;
@@ -15,17 +15,17 @@ const SERVER_CALLS_MAX: usize = 128;
 
 /// The number of open requests to each server, by the name of its APIService.
 #[derive(Clone, Default)]
-pub(super) struct Calls(Rc<RefCell<BTreeMap<String, usize>>>);
+pub(super) struct ExtensionCalls(Rc<RefCell<BTreeMap<String, usize>>>);
 
 /// Counts one open request until it is dropped.
-pub(super) struct Call {
-    calls: Calls,
+pub(super) struct CallGuard {
+    calls: ExtensionCalls,
     server: String,
 }
 
-impl Calls {
+impl ExtensionCalls {
     /// Counts a new request. Fails if a limit is reached.
-    pub(super) fn begin(&self, server: &str) -> Result<Call, Status> {
+    pub(super) fn begin(&self, server: &str) -> Result<CallGuard, Status> {
         let mut calls = self.0.borrow_mut();
         let count = calls.get(server).copied().unwrap_or(0);
         if count >= SERVER_CALLS_MAX || calls.values().sum::<usize>() >= TOTAL_CALLS_MAX {
@@ -33,14 +33,14 @@ impl Calls {
             return Err(Status::too_many_requests(why, 1));
         }
         calls.insert(server.to_owned(), count + 1);
-        Ok(Call {
+        Ok(CallGuard {
             calls: self.clone(),
             server: server.to_owned(),
         })
     }
 }
 
-impl Drop for Call {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         let mut calls = self.calls.0.borrow_mut();
         match calls.get_mut(&self.server) {
@@ -58,21 +58,21 @@ mod tests {
 
     #[test]
     fn a_server_that_hangs_does_not_block_others() {
-        let calls = Calls::default();
-        let begin = |server: &str| {
-            let begun = std::iter::from_fn(|| calls.begin(server).ok());
-            begun.collect::<Vec<_>>()
+        let calls = ExtensionCalls::default();
+        let fill_up = |server: &str| {
+            let guards = std::iter::from_fn(|| calls.begin(server).ok());
+            guards.collect::<Vec<_>>()
         };
-        let (hung, others) = (begin("hung"), begin("other"));
-        assert_eq!([hung.len(), others.len()], [SERVER_CALLS_MAX; 2]);
+        let (hung_calls, other_calls) = (fill_up("hung"), fill_up("other"));
+        assert_eq!([hung_calls.len(), other_calls.len()], [SERVER_CALLS_MAX; 2]);
         assert_eq!(calls.begin("hung").err().unwrap().code, 429);
-        let (third, fourth) = (begin("third"), begin("fourth"));
+        let (third, fourth) = (fill_up("third"), fill_up("fourth"));
         assert_eq!(
             third.len() + fourth.len() + 2 * SERVER_CALLS_MAX,
             TOTAL_CALLS_MAX
         );
         assert!(calls.begin("fifth").is_err());
-        drop((hung, others, third, fourth));
+        drop((hung_calls, other_calls, third, fourth));
         assert!(calls.0.borrow().is_empty());
     }
 }

@@ -20,13 +20,13 @@ pub(super) fn unsupported_media_type(accepted: &str) -> Status {
     ))
 }
 
-/// 503: an actor of this node has ended, because the node is stopping. A write may still have happened, so clients are
-/// not asked to repeat it.
+/// 503: an actor of this node has ended, because the node is stopping. A write may still have taken effect, so the
+/// response has no `Retry-After` header.
 pub(super) fn stopping() -> Status {
     Status::unavailable("this node is stopping")
 }
 
-/// 504: no answer in time. A write may still happen.
+/// 504: the request did not complete in time. A write may still take effect.
 pub(super) fn timeout(seconds: u64) -> Status {
     Status::timeout(format!(
         "request did not complete within {seconds} s; it may still take effect"

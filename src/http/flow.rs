@@ -34,11 +34,13 @@ static SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowsch
 static LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
 /// The FlowSchemas and seats of a node.
-pub(super) struct Flows {
+pub(super) struct FlowControl {
     schemas: RefCell<Schemas>,
+    /// Each queued request has a sender, which wakes the request when it gets its seat.
     seats: RefCell<Seats<Sender<()>>>,
+    /// One permit for each byte of [`QUEUED_BYTES_MAX`].
     queued_bytes: Semaphore,
-    refused: IntCounterVec,
+    rejection_counter: IntCounterVec,
 }
 
 /// The length of a request's body, stored in the request's extensions.
@@ -47,34 +49,35 @@ pub(super) struct BodyBytes(pub(super) usize);
 /// The classification of one request, and its seat while it holds one. The default value needs no seat.
 #[derive(Default)]
 pub(super) struct Flow {
-    class: Option<Class>,
+    classification: Option<Classification>,
     seat: Cell<Option<Seat>>,
 }
 
 #[derive(Clone)]
-struct Class {
-    flows: Rc<Flows>,
+struct Classification {
+    flow_control: Rc<FlowControl>,
     schema: Arc<Schema>,
-    flow: u64,
-    /// The bytes that the body counts towards the limit while it is queued; 0 for small bodies.
-    bytes: u32,
+    /// Identifies the request's flow, for example its user. Queues are fair between flows.
+    flow_hash: u64,
+    /// The bytes of the body that count towards [`QUEUED_BYTES_MAX`] while the request is queued; 0 for small bodies.
+    body_bytes: u32,
 }
 
-/// A seat, or a place in a queue, until this is dropped.
-pub(super) struct Seat(Class, Ticket);
+/// A seat, or a place in a queue. Dropping this value releases the seat or the place.
+pub(super) struct Seat(Classification, Ticket);
 
-impl Flows {
+impl FlowControl {
     /// No request is limited until [`Self::reload`] has been called.
-    pub(super) fn new(refused: IntCounterVec) -> Rc<Self> {
+    pub(super) fn new(rejection_counter: IntCounterVec) -> Rc<Self> {
         // Create one series at the start, so that a dashboard shows 0 instead of "no data".
-        refused
+        rejection_counter
             .with_label_values(&["global-default", "queue-full"])
             .reset();
         Rc::new(Self {
             schemas: RefCell::default(),
             seats: RefCell::default(),
             queued_bytes: Semaphore::new(QUEUED_BYTES_MAX),
-            refused,
+            rejection_counter,
         })
     }
 
@@ -85,8 +88,8 @@ impl Flows {
         wake(self.seats.borrow_mut().configure(&levels));
     }
 
-    /// Waits until a request has its seat.
-    pub(super) async fn enter(
+    /// Classifies a request, and waits until the request has a seat.
+    pub(super) async fn admit(
         self: &Rc<Self>,
         request: &HttpRequest,
         user: &User,
@@ -98,14 +101,14 @@ impl Flows {
         };
         request.extensions_mut().insert(schema.clone());
         if !user.is_master() {
-            let bytes = request
+            let body_bytes = request
                 .extensions()
                 .get::<BodyBytes>()
                 .map_or(0, |body| body.0);
-            flow.class = Some(Class {
-                bytes: bytes.saturating_sub(SMALL_BODY_BYTES) as u32,
-                flows: self.clone(),
-                flow: schema.flow(user, access),
+            flow.classification = Some(Classification {
+                body_bytes: body_bytes.saturating_sub(SMALL_BODY_BYTES) as u32,
+                flow_control: self.clone(),
+                flow_hash: schema.flow_hash(user, access),
                 schema,
             });
             flow.seat.set(flow.take_seat().await?);
@@ -115,10 +118,11 @@ impl Flows {
 }
 
 impl Flow {
-    /// Returns the seat that the request holds, or waits for a new one.
+    /// Moves the request's seat to the caller, or waits for a new seat if the request holds none. Returns `None` if the
+    /// request needs no seat.
     pub(super) async fn take_seat(&self) -> Result<Option<Seat>, Status> {
-        match (self.seat.take(), &self.class) {
-            (None, Some(class)) => class.wait_for_seat().await,
+        match (self.seat.take(), &self.classification) {
+            (None, Some(classification)) => classification.wait_for_seat().await,
             (seat, _) => Ok(seat),
         }
     }
@@ -140,7 +144,7 @@ impl Flow {
     }
 }
 
-impl Class {
+impl Classification {
     async fn wait_for_seat(&self) -> Result<Option<Seat>, Status> {
         let mut wakeup = None;
         let waker = || {
@@ -148,11 +152,11 @@ impl Class {
             wakeup = Some(receiver);
             sender
         };
-        let ticket = self
-            .flows
-            .seats
-            .borrow_mut()
-            .acquire(&self.schema.level, self.flow, waker);
+        let ticket =
+            self.flow_control
+                .seats
+                .borrow_mut()
+                .acquire(&self.schema.level, self.flow_hash, waker);
         let ticket = ticket.map_err(|refusal| match refusal {
             Refusal::NoSeat => self.refuse("concurrency-limit"),
             Refusal::QueueFull => self.refuse("queue-full"),
@@ -161,7 +165,10 @@ impl Class {
         let Some(wakeup) = wakeup else {
             return Ok(seat);
         };
-        let permit = self.flows.queued_bytes.try_acquire_many(self.bytes);
+        let permit = self
+            .flow_control
+            .queued_bytes
+            .try_acquire_many(self.body_bytes);
         let _permit = permit.map_err(|_| self.refuse("queue-full"))?;
         if tokio::time::timeout(QUEUE_TIMEOUT, wakeup).await.is_err() {
             return Err(self.refuse("time-out"));
@@ -169,11 +176,11 @@ impl Class {
         Ok(seat)
     }
 
-    /// Counts a rejected request, with Kubernetes' label for the reason.
+    /// Counts a refused request and returns its error. `reason` is the value of Kubernetes' metric label.
     fn refuse(&self, reason: &str) -> Status {
         let Schema { name, level, .. } = &*self.schema;
-        self.flows
-            .refused
+        self.flow_control
+            .rejection_counter
             .with_label_values(&[level.as_str(), reason])
             .inc();
         let why = format!(
@@ -186,20 +193,20 @@ impl Class {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let Self(class, ticket) = self;
+        let Self(classification, ticket) = self;
         wake(
-            class
-                .flows
+            classification
+                .flow_control
                 .seats
                 .borrow_mut()
-                .release(&class.schema.level, *ticket),
+                .release(&classification.schema.level, *ticket),
         );
     }
 }
 
-fn wake(seated: Vec<Sender<()>>) {
-    for request in seated {
-        // A request that has stopped waiting drops its `Seat`, which releases the seat.
+fn wake(seated_requests: Vec<Sender<()>>) {
+    for request in seated_requests {
+        // Sending fails if the request has stopped waiting. That request drops its `Seat`, which releases the seat.
         let _ = request.send(());
     }
 }

@@ -19,12 +19,12 @@ pub(super) async fn ready(
     request: actix_web::HttpRequest,
     context: web::Data<Context>,
 ) -> HttpResponse {
-    let node = (context.state.readiness)();
-    report(&request, &[("ping", Ok(())), ("node", node)])
+    let readiness = (context.state.readiness)();
+    report(&request, &[("ping", Ok(())), ("node", readiness)])
 }
 
-/// The result of the checks, in the format of Kubernetes: `ok`, or one line for each check if one failed or with
-/// `?verbose`.
+/// Reports the results of named checks, in the format of Kubernetes. The body is just `ok`, unless a check failed or
+/// the query has `verbose`. Then the body has one line for each check.
 fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)]) -> HttpResponse {
     let has_failure = checks.iter().any(|(_, outcome)| outcome.is_err());
     let verbose = Query::parse(request.query_string()).is_ok_and(|query| query.flag("verbose"));
@@ -57,10 +57,10 @@ pub(super) async fn metrics(context: web::Data<Context>) -> HttpResponse {
 }
 
 /// `/kagero/v1/status`: the cluster's status according to its leader.
-pub(super) async fn cluster(context: web::Data<Context>) -> HttpResponse {
+pub(super) async fn cluster_status(context: web::Data<Context>) -> HttpResponse {
     let result = ask(&context.state.cluster, DescribeCluster).await;
     match result.and_then(|result| result) {
-        Ok(status) => HttpResponse::Ok().json(status),
+        Ok(description) => HttpResponse::Ok().json(description),
         Err(status) => answer::failure(&status),
     }
 }

@@ -1,7 +1,8 @@
 //! [`Identity`]: the authenticated user of a request.
 //!
 //! Without a cluster secret, clients cannot authenticate. Such nodes listen on loopback only, and treat every client as
-//! the same administrator. `rights` authenticates each request once, and stores the result in the request.
+//! the same administrator. The middleware in `rights.rs` authenticates each request once, and stores the result in the
+//! request.
 //!
 //! A user with the permission `impersonate` can send requests on behalf of other users (`kubectl --as`).
 
@@ -18,9 +19,9 @@ use super::context::Context;
 use crate::env::network::Certificate;
 use crate::resource::account_token::Claims;
 use crate::resource::rbac::{
-    AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT, Target, UNAUTHENTICATED, User,
+    AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT_PREFIX, Target, UNAUTHENTICATED, User,
 };
-use crate::resource::request::OWN_USERS;
+use crate::resource::request::INTERNAL_USER_PREFIX;
 use crate::resource::{Status, limits};
 
 /// The user name of a client without credentials.
@@ -33,11 +34,11 @@ const EXTRA_HEADER_PREFIX: &str = "impersonate-extra-";
 pub(super) struct Identity {
     /// The user on whose behalf the request is executed.
     pub(super) user: User,
-    /// The real sender, if the request impersonates another user.
+    /// The user who really sent the request, if the request impersonates `user`.
     pub(super) sender: Option<Box<User>>,
     /// The claims of the sender's token, if the sender is a ServiceAccount.
     pub(super) claims: Option<Box<Claims>>,
-    /// The ServiceAccount's token.
+    /// The sender's token, if the sender is a ServiceAccount.
     pub(super) token: Option<AccountToken>,
 }
 
@@ -60,10 +61,10 @@ impl AccountToken {
         verified_keys: &mut Option<Rc<TokenKeys>>,
     ) -> bool {
         *verified_keys = keys.filter(|keys| {
-            let is_known = verified_keys
+            let is_already_verified = verified_keys
                 .as_ref()
-                .is_some_and(|known| Rc::ptr_eq(known, keys));
-            is_known || keys.claims(&self.0).is_some()
+                .is_some_and(|verified| Rc::ptr_eq(verified, keys));
+            is_already_verified || keys.claims(&self.0).is_some()
         });
         verified_keys.is_some()
     }
@@ -77,7 +78,7 @@ impl Identity {
     ) -> Result<Self, Status> {
         let certificate = request.extensions().get::<Rc<Certificate>>().cloned();
         if context.state.signer.is_worker() {
-            // Once this worker has found its cluster, another node serves its clients.
+            // A worker cannot authenticate clients. Once it has found its cluster, another node serves its clients.
             return Err(Self::unauthorized(
                 "this node has not found its cluster yet",
             ));
@@ -137,12 +138,12 @@ impl Identity {
         }
     }
 
-    /// The identity of all clients in a cluster without a secret, where clients cannot authenticate.
+    /// The identity of requests for public paths, such as `/healthz`, which need no authentication.
     pub(super) fn anonymous() -> Self {
         Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]), None)
     }
 
-    /// The identity that `rights` has stored in the request.
+    /// The identity that the middleware in `rights.rs` has stored in the request.
     pub(super) fn of(request: &HttpRequest) -> Result<Self, Status> {
         let identity = request.extensions().get::<Self>().cloned();
         identity.ok_or_else(|| Status::internal("the request was not authenticated"))
@@ -160,17 +161,17 @@ impl Identity {
 /// rebinding), that name appears in `Host`.
 fn reject_cross_site_request(headers: &HeaderMap) -> Result<(), Status> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = text(HOST).filter(|host| !is_local_host(strip_port(host)));
-    let origin = text(ORIGIN).filter(|origin| {
+    let foreign_host = text(HOST).filter(|host| !is_ip_or_private_name(strip_port(host)));
+    let foreign_origin = text(ORIGIN).filter(|origin| {
         let host = origin.split_once("://").map(|(_, host)| host);
         !host.is_some_and(|host| is_loopback(strip_port(host)))
     });
-    let Some(page) = host.or(origin) else {
+    let Some(site) = foreign_host.or(foreign_origin) else {
         return Ok(());
     };
     let why = format!(
         "{:?} is not this machine, and this cluster has no secret to authenticate clients: use localhost",
-        limits::truncated(page)
+        limits::truncated(site)
     );
     Err(Status::new(403, "Forbidden", why))
 }
@@ -191,7 +192,7 @@ fn is_loopback(name: &str) -> bool {
 }
 
 /// Whether a host is an IP address, or a name that cannot be registered on the internet.
-fn is_local_host(name: &str) -> bool {
+fn is_ip_or_private_name(name: &str) -> bool {
     let suffixes = [".localhost", ".svc", ".cluster.local"];
     name.starts_with('[')
         || name.parse::<Ipv4Addr>().is_ok()
@@ -255,6 +256,7 @@ pub(super) fn impersonated_user(headers: &HeaderMap) -> Result<Option<User>, Sta
 
 /// Decodes the key of extra data. Header names allow few characters, so clients percent-encode the others.
 fn decode_extra_key(key: &str) -> Result<String, Status> {
+    // The query parser does the decoding. It gives `+` and `&` a special meaning, so they are escaped first.
     let escaped = key.replace('+', "%2b").replace('&', "%26");
     let query = web::Query::<Vec<(String, String)>>::from_query(&escaped);
     let pair = query.ok().and_then(|pairs| pairs.into_inner().pop());
@@ -269,7 +271,7 @@ fn decode_extra_key(key: &str) -> Result<String, Status> {
 
 /// Refuses the user names of Kagero's own components, which may do more than any client.
 fn check_not_reserved(name: &str) -> Result<(), Status> {
-    if name.starts_with(OWN_USERS) {
+    if name.starts_with(INTERNAL_USER_PREFIX) {
         let name = limits::truncated(name);
         let why =
             format!("{name:?} is a part of the control plane, and clients may not use this name");
@@ -278,9 +280,9 @@ fn check_not_reserved(name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// The namespace and the name of a ServiceAccount, if `user` is one.
+/// If `user` is the user name of a ServiceAccount, returns the account's namespace and name.
 fn service_account(user: &str) -> Option<(&str, &str)> {
-    user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')
+    user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
 }
 
 /// The permissions that are needed to impersonate this user.
@@ -293,10 +295,9 @@ pub(super) fn impersonation_permissions(user: &User) -> Vec<Access<'_>> {
     }];
     // These two groups are added automatically, and need no permission.
     let is_explicit = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
-    let account_groups =
-        service_account(&user.name).map(|(namespace, name)| User::service_account(namespace, name));
-    let account_groups = account_groups
-        .map(|account| account.groups)
+    // A ServiceAccount's own groups need no permission either.
+    let account_groups = service_account(&user.name)
+        .map(|(namespace, name)| User::service_account(namespace, name).groups)
         .unwrap_or_default();
     for group in user.groups.iter().filter(is_explicit) {
         if !account_groups.contains(group) {
@@ -346,7 +347,7 @@ mod tests {
             assert!(!is_refused(&[(HOST, host)]), "{host}");
         }
         assert!(is_refused(&[(HOST, "rebound.example.com:6443")]));
-        for (origin, expected) in [
+        for (origin, should_be_refused) in [
             ("http://localhost:8001", false),
             ("http://127.0.0.1:8001", false),
             ("http://[::1]", false),
@@ -355,7 +356,7 @@ mod tests {
             ("null", true),
         ] {
             let headers = [(HOST, "127.0.0.1:6443"), (ORIGIN, origin)];
-            assert_eq!(is_refused(&headers), expected, "{origin}");
+            assert_eq!(is_refused(&headers), should_be_refused, "{origin}");
         }
     }
 

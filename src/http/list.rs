@@ -18,10 +18,10 @@ use super::accept;
 use super::answer;
 use super::budget::Reservation;
 use super::call::Call;
-use super::connection::{READ_TIMEOUT, WriteLimitGuard};
+use super::connection::{STALL_TIMEOUT, WriteTimeoutGuard};
 use super::context::Context;
-use super::continuation::Token;
-use super::convert::convert;
+use super::continuation::ContinueToken;
+use super::convert::convert_and_cache;
 use super::read;
 use super::render::Renderer;
 use super::selection::Selection;
@@ -47,30 +47,30 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
     let selection = Arc::new(Selection::new(&call.path, &call.query)?);
     let limit = call.query.number("limit")?.filter(|limit| *limit > 0);
     let (view, start) = match find_start(call, &selection).await? {
-        Start::At(view, key) => (view, key),
-        Start::Expired(response) => return Ok(response),
+        ListStart::At(view, key) => (view, key),
+        ListStart::Expired(response) => return Ok(response),
     };
     let limit = limit.map_or(usize::MAX, |limit| {
         usize::try_from(limit).unwrap_or(usize::MAX)
     });
-    let page = select(call, &view, &selection, start, limit).await?;
+    let page = select_page(call, &view, &selection, start, limit).await?;
     if page.next.is_some() {
-        call.context.views.insert(&view, call.context.now());
+        call.context.list_views.insert(&view, call.context.now());
     }
     let (head, tail) = renderer.list_envelope(&page.metadata(view.revision()));
-    let writer = Writer {
+    let writer = ListWriter {
         context: call.context.clone(),
         renderer,
         items: page.items.into_iter(),
-        has_items: false,
+        has_written_items: false,
         tail: Some(tail),
         _reservation: page.reservation,
-        limit: None,
+        write_timeout: None,
     };
     respond(call, writer, head).await
 }
 
-enum Start {
+enum ListStart {
     /// List from this view, starting at this key.
     At(View, String),
     /// The continue token's view is gone; this is the response to send.
@@ -78,7 +78,7 @@ enum Start {
 }
 
 /// Finds the view to list from, and the key to start at.
-async fn find_start(call: &Call, selection: &Selection) -> Result<Start, Status> {
+async fn find_start(call: &Call, selection: &Selection) -> Result<ListStart, Status> {
     let exact = exact_revision(call)?;
     let token = call.query.text("continue");
     if token.is_empty() {
@@ -87,32 +87,33 @@ async fn find_start(call: &Call, selection: &Selection) -> Result<Start, Status>
             Some(revision) if view.revision() != revision => older_view(&call.context, revision)?,
             _ => view,
         };
-        return Ok(Start::At(view, selection.range().to_owned()));
+        return Ok(ListStart::At(view, selection.scan_prefix().to_owned()));
     }
     if !["", "0"].contains(&call.query.text("resourceVersion")) {
         let message = "specifying resource version is not allowed when using continue";
         return Err(Status::bad_request(message));
     }
-    let token = Token::decode(token, &selection.prefix)?;
+    let token = ContinueToken::decode(token, &selection.prefix)?;
     let view = call.context.view(Consistency::Linearizable).await?;
     let view = if token.rv == 0 || token.rv == view.revision() {
         Some(view)
     } else {
-        call.context.views.find(token.rv, call.context.now())
+        call.context.list_views.find(token.rv, call.context.now())
     };
     if let Some(view) = view {
-        return Ok(Start::At(view, token.start));
+        return Ok(ListStart::At(view, token.start));
     }
     let status = Status::expired(CONTINUE_EXPIRED_MESSAGE);
     let mut body = status.to_json();
-    body["metadata"]["continue"] = Token::new(0, token.start).encode().into();
-    Ok(Start::Expired(answer::failure_with(&status, body)))
+    // A token with revision 0 continues from the newest state.
+    body["metadata"]["continue"] = ContinueToken::new(0, token.start).encode().into();
+    Ok(ListStart::Expired(answer::failure_with_body(&status, body)))
 }
 
 /// The revision that `resourceVersionMatch=Exact` requires.
 fn exact_revision(call: &Call) -> Result<Option<Revision>, Status> {
     let version_match = call.query.text("resourceVersionMatch");
-    let revision = read::revision(&call.query)?;
+    let revision = read::requested_revision(&call.query)?;
     match (version_match, revision) {
         ("", _) | ("NotOlderThan", Some(_)) => Ok(None),
         ("Exact", Some(revision)) if revision > 0 => Ok(Some(revision)),
@@ -133,7 +134,7 @@ fn exact_revision(call: &Call) -> Result<Option<Revision>, Status> {
 
 /// Returns an older view, if it is still cached for a paginated list.
 fn older_view(context: &Context, revision: Revision) -> Result<View, Status> {
-    let view = context.views.find(revision, context.now());
+    let view = context.list_views.find(revision, context.now());
     view.ok_or_else(|| {
         Status::expired(format!(
             "The resourceVersion for the provided list is too old: {revision}"
@@ -159,7 +160,7 @@ impl Page {
     fn metadata(&self, revision: Revision) -> Value {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if let Some(next) = &self.next {
-            metadata["continue"] = Token::new(revision, next.clone()).encode().into();
+            metadata["continue"] = ContinueToken::new(revision, next.clone()).encode().into();
         }
         if let Some(remaining) = self.remaining {
             metadata["remainingItemCount"] = remaining.into();
@@ -168,8 +169,9 @@ impl Page {
     }
 }
 
-/// Selects up to `limit` records from `start` on, in steps.
-async fn select(
+/// Selects up to `limit` records, beginning at the key `start`. Scans the records in batches, and yields between
+/// batches.
+async fn select_page(
     call: &Call,
     view: &View,
     selection: &Arc<Selection>,
@@ -178,19 +180,21 @@ async fn select(
 ) -> Result<Page, Status> {
     let mut items = Vec::new();
     let context = &call.context;
-    let mut reservation = context.answers.hold(0)?;
+    let mut reservation = context.budget.hold_objects(0)?;
     loop {
-        let (records, bytes) = selection.batch_size(view, &start, selection.needs_decoding());
-        let values = view.range_from(selection.range(), &start).take(records);
+        let (batch_len, bytes) = selection.batch_size(view, &start, selection.needs_decoding());
+        let values = view
+            .range_from(selection.scan_prefix(), &start)
+            .take(batch_len);
         let values = values.map(|(_, record)| record.value.clone());
-        convert(context, &call.flow, selection.kind(), values).await?;
+        convert_and_cache(context, &call.flow, selection.kind(), values).await?;
         let (items_max, owned_view) = (limit - items.len(), view.clone());
         let owned_selection = selection.clone();
-        let scan = move || scan(&owned_view, &owned_selection, &start, (records, items_max));
-        let scanned = context.state.workers.run(bytes, scan).await?;
-        reservation.grow(scanned.items.len())?;
-        items.extend(scanned.items);
-        let Some(next) = scanned.next else {
+        let scan = move || scan(&owned_view, &owned_selection, &start, batch_len, items_max);
+        let scan_result = context.state.workers.run(bytes, scan).await?;
+        reservation.grow(scan_result.items.len())?;
+        items.extend(scan_result.items);
+        let Some(next) = scan_result.next else {
             let (next, remaining) = (None, None);
             return Ok(Page {
                 items,
@@ -199,9 +203,10 @@ async fn select(
                 remaining,
             });
         };
-        if scanned.is_full {
+        if scan_result.is_full {
             let is_unfiltered = selection.is_everything();
-            let remaining = is_unfiltered.then(|| count_remaining(view, selection.range(), &next));
+            let remaining =
+                is_unfiltered.then(|| count_remaining(view, selection.scan_prefix(), &next));
             return Ok(Page {
                 items,
                 reservation,
@@ -214,28 +219,29 @@ async fn select(
     }
 }
 
-/// The result of one step.
-struct Scanned {
+/// The result of scanning one batch.
+struct ScanResult {
     items: Vec<Item>,
-    /// The key at which the next step begins; `None` at the end.
+    /// The key at which the next batch begins; `None` at the end.
     next: Option<String>,
     /// Whether the page is full and more records match. The first of those records is at `next`.
     is_full: bool,
 }
 
-/// Checks up to `records` records from `start` on, and returns up to `items_max` matching ones.
+/// Checks up to `batch_len` records, beginning at the key `start`. Returns up to `items_max` matching records.
 fn scan(
     view: &View,
     selection: &Selection,
     start: &str,
-    (records, items_max): (usize, usize),
-) -> Scanned {
+    batch_len: usize,
+    items_max: usize,
+) -> ScanResult {
     let mut items = Vec::new();
-    for (index, (key, record)) in view.range_from(selection.range(), start).enumerate() {
-        let is_selected = index < records && selection.matches(key, record);
+    for (index, (key, record)) in view.range_from(selection.scan_prefix(), start).enumerate() {
+        let is_selected = index < batch_len && selection.matches(key, record);
         let is_full = is_selected && items.len() == items_max;
-        if is_full || index == records {
-            return Scanned {
+        if is_full || index == batch_len {
+            return ScanResult {
                 items,
                 next: Some(key.to_owned()),
                 is_full,
@@ -245,7 +251,7 @@ fn scan(
             items.push((record.mod_revision, record.value.clone()));
         }
     }
-    Scanned {
+    ScanResult {
         items,
         next: None,
         is_full: false,
@@ -253,29 +259,30 @@ fn scan(
 }
 
 fn count_remaining(view: &View, range: &str, start: &str) -> Option<usize> {
-    let counted = view
+    let count = view
         .range_from(range, start)
         .take(COUNT_RECORDS_MAX)
         .count();
-    (counted < COUNT_RECORDS_MAX).then_some(counted)
+    (count < COUNT_RECORDS_MAX).then_some(count)
 }
 
 /// A list that is being sent to its client.
-struct Writer {
+struct ListWriter {
     context: web::Data<Context>,
     renderer: Renderer,
     items: vec::IntoIter<Item>,
-    has_items: bool,
+    /// Whether an item was already written, so that the next item needs a comma.
+    has_written_items: bool,
     /// The end of the list's JSON; `None` once it was written.
     tail: Option<&'static str>,
     /// Reserves memory for the items until the client has read them.
     _reservation: Reservation,
-    /// The connection's time limit; `None` until the first chunk is complete.
-    limit: Option<WriteLimitGuard>,
+    /// The connection's write timeout; `None` until the first chunk is complete.
+    write_timeout: Option<WriteTimeoutGuard>,
 }
 
-impl Writer {
-    /// The next chunk; `None` after the last one.
+impl ListWriter {
+    /// Renders the next chunk, which begins with `out`. Returns `None` after the last chunk.
     async fn next_chunk(&mut self, mut out: Text) -> Result<Option<Pieces>, Status> {
         let Some(tail) = self.tail else {
             return Ok(None);
@@ -288,8 +295,8 @@ impl Writer {
                 break;
             }
             let (renderer, now) = (self.renderer.clone(), self.context.wall());
-            let has_items = std::mem::replace(&mut self.has_items, true);
-            let render = move || renderer.put_items(out, &items, has_items, now);
+            let has_written_items = std::mem::replace(&mut self.has_written_items, true);
+            let render = move || renderer.put_items(out, &items, has_written_items, now);
             let work_bytes = if self.renderer.needs_decoding() {
                 bytes
             } else {
@@ -297,15 +304,16 @@ impl Writer {
             };
             out = self.context.state.workers.run(work_bytes, render).await?;
         }
-        out.finish(&self.context.answers).map(Some)
+        out.finish(&self.context.budget).map(Some)
     }
 
-    /// The next piece of this chunk or of the next one; `None` after the last one.
+    /// Returns the next piece of `chunk`, and renders a new chunk when `chunk` is used up. Returns `None` at the end of
+    /// the list.
     async fn next_piece(&mut self, chunk: &mut Pieces) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(piece) = chunk.next() {
-                if let Some(limit) = &self.limit {
-                    limit.extend(None);
+                if let Some(write_timeout) = &self.write_timeout {
+                    write_timeout.extend(None);
                 }
                 return Ok(Some(piece));
             }
@@ -317,13 +325,14 @@ impl Writer {
         }
     }
 
-    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items and the work of decoding them.
+    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items, and the estimated work of decoding
+    /// them, in bytes.
     fn next_items(&mut self) -> (Vec<Item>, usize) {
         let (mut items, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES
             && let Some(item) = self.items.next()
         {
-            bytes += self.renderer.kind().read_bytes(item.1.len());
+            bytes += self.renderer.kind().decode_work_bytes(item.1.len());
             items.push(item);
         }
         (items, bytes)
@@ -331,14 +340,18 @@ impl Writer {
 }
 
 /// Sends a response of known length if the list fits into one chunk, otherwise a stream of chunks.
-async fn respond(call: &Call, mut writer: Writer, head: String) -> Result<HttpResponse, Status> {
+async fn respond(
+    call: &Call,
+    mut writer: ListWriter,
+    head: String,
+) -> Result<HttpResponse, Status> {
     let mut text = Text::default();
     text.put(head.as_bytes());
     let first = writer.next_chunk(text).await?.unwrap_or_default();
     if writer.tail.is_none() {
         return Ok(answer::in_pieces(first));
     }
-    writer.limit = Some(call.limit.set(Instant::now() + READ_TIMEOUT));
+    writer.write_timeout = Some(call.write_timeout.set(Instant::now() + STALL_TIMEOUT));
     let pieces = stream::unfold((first, writer), |(mut chunk, mut writer)| async move {
         let piece = writer.next_piece(&mut chunk).await.transpose()?;
         Some((piece.map_err(ErrorInternalServerError), (chunk, writer)))

@@ -1,8 +1,8 @@
 //! [`Login`]: authenticates users by the ID tokens of an OpenID Connect provider, such as a company's directory.
 //!
 //! The rules and the flag names are those of kube-apiserver, so its documentation applies. The difference is that a
-//! token can never grant one of the cluster's reserved user or group names. Otherwise the provider could grant
-//! `system:masters`, which may do everything.
+//! token can never grant one of the cluster's reserved user or group names. Otherwise the provider could put a user
+//! into the group `system:masters`, which has all permissions.
 
 use std::fmt;
 
@@ -15,13 +15,13 @@ use crate::resource::rbac::{AUTHENTICATED, User};
 
 /// The prefixes of the cluster's reserved user and group names.
 const RESERVED_PREFIXES: [&str; 2] = ["system:", "kagero:"];
-/// How far clocks may differ.
+/// The allowed difference between the provider's clock and this node's clock.
 const LEEWAY_SECONDS: i64 = 60;
 
 /// The rules that map a token to a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoginRules {
-    /// The provider's URL, as its tokens name it.
+    /// The provider's URL, exactly as in the `iss` claim of its tokens.
     pub issuer: String,
     /// The client id that tokens must have as their audience.
     pub client: String,
@@ -34,12 +34,12 @@ pub struct LoginRules {
     /// The prefix that is added to each group name.
     pub groups_prefix: String,
     /// Further claims that a token must have, with their values.
-    pub required: Vec<(String, String)>,
+    pub required_claims: Vec<(String, String)>,
 }
 
 /// An OpenID Connect provider, and the rules that map its tokens to users.
 pub struct Login {
-    /// The rules.
+    /// The rules that map a token to a user.
     pub rules: LoginRules,
     /// Fetches the provider's keys and verifies signatures.
     pub issuer: Issuer,
@@ -52,17 +52,17 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Authenticates a token; `None` if it is from another issuer.
+    /// Authenticates a token. Returns `None` if the token is from another issuer. `now` is in seconds since 1970.
     ///
     /// # Errors
     /// Returns the reason why the token is refused, as a sentence without a full stop.
     pub(super) async fn user(&self, token: &str, now: i64) -> Option<Result<User, String>> {
         // The claims are not verified yet. Only the issuer is read here, so that a token from another issuer does not
         // cause a request to the configured provider.
-        let unverified = token.split('.').nth(1)?;
-        let unverified: Value =
-            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(unverified).ok()?).ok()?;
-        if unverified["iss"] != *self.rules.issuer {
+        let payload = token.split('.').nth(1)?;
+        let unverified_claims: Value =
+            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()?;
+        if unverified_claims["iss"] != *self.rules.issuer {
             return None;
         }
         let claims = self.issuer.claims(token).await;
@@ -93,7 +93,7 @@ impl LoginRules {
         if time("nbf").is_some_and(|not_before| now < not_before.saturating_sub(LEEWAY_SECONDS)) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
-        for (claim, expected) in &self.required {
+        for (claim, expected) in &self.required_claims {
             if claims[claim] != **expected {
                 return Err(format!("this token does not say {claim}={expected}"));
             }
@@ -141,7 +141,7 @@ fn is_reserved(name: &str) -> bool {
 fn string_list(value: &Value) -> Vec<&str> {
     match value {
         Value::Array(values) => values.iter().filter_map(Value::as_str).collect(),
-        one => one.as_str().into_iter().collect(),
+        single => single.as_str().into_iter().collect(),
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
             user_claim: "email".to_owned(),
             groups_claim: Some("groups".to_owned()),
             groups_prefix: "oidc:".to_owned(),
-            required: vec![("team".to_owned(), "a".to_owned())],
+            required_claims: vec![("team".to_owned(), "a".to_owned())],
             ..LoginRules::default()
         }
     }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::call::Call;
 use super::connections::ConnectionSlot;
 use super::context::ask;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use super::query::Query;
 use super::read;
 use super::upgrade::UpgradeRequest;
@@ -24,18 +24,18 @@ use crate::resource::limits::truncated;
 
 type LogPiece = Result<Bytes, Status>;
 
-/// Answers `GET …/pods/<name>/log`.
+/// Handles `GET …/pods/<name>/log`.
 pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
-    let options = options(&call.query, call.context.wall())?;
+    let options = parse_options(&call.query, call.context.wall())?;
     let view = call.context.view(Consistency::Linearizable).await?;
     let record = read::find(&view, &call.path)?;
     let pod = read::decode(&call, record).await?;
-    let container = container(&pod, call.query.text("container"))?;
+    let container = select_container(&pod, call.query.text("container"))?;
     let Some(node) = pod["spec"]["nodeName"].as_str() else {
         // Kubernetes sends an empty log for a pod without a node.
         return Ok(super::answer::text(Bytes::new()));
     };
-    check_started(&pod, &container, options.previous)?;
+    check_has_log(&pod, &container, options.previous)?;
     let upgrade = UpgradeRequest::of(&call.headers);
     let upgrade = upgrade.filter(|request| matches!(request, UpgradeRequest::WebSocket { .. }));
     let protocol = upgrade
@@ -52,11 +52,11 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         options,
     };
     let log = ask(&call.context.state.logs, open).await??;
-    let (slot, registration) = call.context.logs.enter(call.from);
+    let (slot, registration) = call.context.log_readers.add(call.client_ip);
     let abort_handle = registration.handle();
     let (sender, receiver) = mpsc::channel(1);
     tokio::task::spawn_local(Abortable::new(forward_log(log, sender, slot), registration));
-    let guard = call.context.metrics.stream(Label {
+    let guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.label
     });
@@ -73,13 +73,13 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
             }));
     }
     // The client may pause for hours.
-    let guards = (guard, call.limit.lift());
+    let guards = (guard, call.write_timeout.disable());
     let pieces = stream::unfold((receiver, guards), move |(mut log, guards)| {
         let abort_handle = abort_handle.clone();
         async move {
             let piece = match log.recv().await {
                 Some(piece) => piece,
-                // The client must not mistake this for the end of the log.
+                // The reader was evicted. Send an error, so that the client does not think the log has ended.
                 None if abort_handle.is_aborted() => {
                     Err(Status::too_many_requests("too many logs are being read", 1))
                 }
@@ -111,7 +111,7 @@ async fn forward_log(mut log: LogStream, reader: mpsc::Sender<LogPiece>, slot: C
     }
 }
 
-fn options(query: &Query, now: jiff::Timestamp) -> Result<LogOptions, Status> {
+fn parse_options(query: &Query, now: jiff::Timestamp) -> Result<LogOptions, Status> {
     let options = LogOptions {
         follow: query.flag("follow"),
         previous: query.flag("previous"),
@@ -156,8 +156,8 @@ fn container_names(pod: &Value, list: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// The requested container, or the only one if none is requested.
-pub(super) fn container(pod: &Value, requested: &str) -> Result<String, Status> {
+/// The name of the requested container. If `requested` is empty, the name of the pod's only container.
+pub(super) fn select_container(pod: &Value, requested: &str) -> Result<String, Status> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let containers = container_names(pod, "containers");
     let init = container_names(pod, "initContainers");
@@ -184,8 +184,9 @@ pub(super) fn container(pod: &Value, requested: &str) -> Result<String, Status> 
     )))
 }
 
-/// Fails if the container has no log yet, with the kubelet's reason.
-fn check_started(pod: &Value, container: &str, previous: bool) -> Result<(), Status> {
+/// Fails with the kubelet's message if the container has no log yet. `previous` asks for the log of the container's
+/// previous run.
+fn check_has_log(pod: &Value, container: &str, previous: bool) -> Result<(), Status> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let lists = [
         "containerStatuses",
@@ -200,13 +201,15 @@ fn check_started(pod: &Value, container: &str, previous: bool) -> Result<(), Sta
         let message = format!("container {container:?} in pod {name:?} is not available");
         return Err(Status::bad_request(message));
     };
-    let (state, last) = (&status["state"], &status["lastState"]["terminated"]);
-    if previous && last.is_null() {
+    let (state, last_termination) = (&status["state"], &status["lastState"]["terminated"]);
+    if previous && last_termination.is_null() {
         let message =
             format!("previous terminated container {container:?} in pod {name:?} not found");
         return Err(Status::bad_request(message));
     }
-    let has_log = !last.is_null() || !state["running"].is_null() || !state["terminated"].is_null();
+    let has_log = !last_termination.is_null()
+        || !state["running"].is_null()
+        || !state["terminated"].is_null();
     if has_log {
         return Ok(());
     }
@@ -237,27 +240,27 @@ mod tests {
 
     #[test]
     fn the_only_container_is_the_default() {
-        assert_eq!(container(&pod(&["a"], &["i"]), "").unwrap(), "a");
-        assert_eq!(container(&pod(&["a"], &["i"]), "i").unwrap(), "i");
-        let error = container(&pod(&["a", "b"], &[]), "").unwrap_err();
+        assert_eq!(select_container(&pod(&["a"], &["i"]), "").unwrap(), "a");
+        assert_eq!(select_container(&pod(&["a"], &["i"]), "i").unwrap(), "i");
+        let error = select_container(&pod(&["a", "b"], &[]), "").unwrap_err();
         assert_eq!(
             error.message,
             "a container name must be specified for pod p, choose one of: [a b]"
         );
-        let error = container(&pod(&["a", "b"], &["i"]), "").unwrap_err();
+        let error = select_container(&pod(&["a", "b"], &["i"]), "").unwrap_err();
         assert!(
             error
                 .message
                 .ends_with("[a b] or one of the init containers: [i]")
         );
-        let error = container(&pod(&["a"], &[]), "z").unwrap_err();
+        let error = select_container(&pod(&["a"], &[]), "z").unwrap_err();
         assert_eq!(error.message, "container z is not valid for pod p");
     }
 
     #[test]
     fn options_are_validated_and_since_time_is_converted_to_seconds() {
         let now: jiff::Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
-        let options = |text: &str| options(&Query::parse(text).unwrap(), now);
+        let options = |text: &str| parse_options(&Query::parse(text).unwrap(), now);
         let parsed =
             options("follow=true&tailLines=3&sinceTime=2026-01-01T00:00:30%2B00:00").unwrap();
         assert_eq!(
@@ -287,22 +290,22 @@ mod tests {
         let waiting = with_status(
             json!({"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}),
         );
-        let error = check_started(&waiting, "a", false).unwrap_err();
+        let error = check_has_log(&waiting, "a", false).unwrap_err();
         assert_eq!(
             error.message,
             r#"container "a" in pod "p" is waiting to start: ContainerCreating"#
         );
         let running = with_status(json!({"name": "a", "state": {"running": {}}}));
-        assert!(check_started(&running, "a", false).is_ok());
-        assert!(check_started(&running, "a", true).is_err());
+        assert!(check_has_log(&running, "a", false).is_ok());
+        assert!(check_has_log(&running, "a", true).is_err());
         let crashed = with_status(
             json!({"name": "a", "state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"exitCode": 1}}}),
         );
-        assert!(check_started(&crashed, "a", false).is_ok());
-        assert!(check_started(&crashed, "a", true).is_ok());
+        assert!(check_has_log(&crashed, "a", false).is_ok());
+        assert!(check_has_log(&crashed, "a", true).is_ok());
         assert_eq!(
-            check_started(&pod(&["a"], &[]), "a", false)
+            check_has_log(&pod(&["a"], &[]), "a", false)
                 .unwrap_err()
                 .code,
             400

@@ -18,15 +18,15 @@ const BUCKETS_SECONDS: &[f64] = &[
 
 /// The labels of a request. The handler that routes the request adds them to its extensions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Label {
+pub(super) struct RequestLabels {
     /// `GET`, `LIST`, `WATCH`, `POST`, …
     pub(super) verb: &'static str,
-    /// The plural name of the resource; "" for other requests. Never a text from the client, because clients could then
-    /// create any number of series.
+    /// The plural name of the resource; "" for other requests. It is never a text from the client, because clients
+    /// could then create any number of series.
     pub(super) resource: &'static str,
 }
 
-impl Label {
+impl RequestLabels {
     /// The labels of a request. If no handler has routed the request, only its method is known.
     pub(super) fn of(request: &HttpRequest) -> Self {
         let label = request.extensions().get::<Self>().copied();
@@ -45,7 +45,8 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Registers the metrics. For a second server on the same registry this fails, and its metrics are not shown.
+    /// Registers the metrics. If a second server uses the same registry, its registration fails with a warning, and its
+    /// metrics are not exported.
     pub(super) fn new(registry: &Registry) -> Self {
         let requests = IntCounterVec::new(
             Opts::new("apiserver_request_total", "API requests answered."),
@@ -71,7 +72,7 @@ impl Metrics {
     }
 
     /// Counts a stream as open until the guard is dropped.
-    pub(super) fn stream(&self, label: Label) -> StreamGuard {
+    pub(super) fn begin_stream(&self, label: RequestLabels) -> StreamGuard {
         let gauge = self
             .long_running
             .with_label_values(&[label.verb, label.resource]);
@@ -79,8 +80,8 @@ impl Metrics {
         StreamGuard(gauge)
     }
 
-    /// Counts and measures a request.
-    pub(super) fn count(&self, label: Label, code: u16, elapsed: Duration) {
+    /// Counts a request and records its duration.
+    pub(super) fn record(&self, label: RequestLabels, code: u16, elapsed: Duration) {
         self.requests
             .with_label_values(&[label.verb, label.resource, &code.to_string()])
             .inc();
@@ -92,8 +93,8 @@ impl Metrics {
     }
 }
 
-/// Registers the counter of requests that got no seat.
-pub(super) fn refused_flows(registry: &Registry) -> IntCounterVec {
+/// Registers the counter of requests that API Priority and Fairness has refused (see `flow.rs`).
+pub(super) fn register_flow_rejections(registry: &Registry) -> IntCounterVec {
     let name = "apiserver_flowcontrol_rejected_requests_total";
     let options = Opts::new(
         name,
@@ -132,10 +133,10 @@ impl Drop for StreamGuard {
     }
 }
 
-/// Converts a method to a constant, because clients may send any word.
+/// The `verb` label for an HTTP method. Unknown methods become `OTHER`, because clients may send any word as a method.
 pub(super) fn method_verb(method: &str) -> &'static str {
-    let known = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
-    known
+    let known_methods = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
+    known_methods
         .into_iter()
         .find(|verb| *verb == method)
         .unwrap_or("OTHER")

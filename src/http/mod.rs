@@ -1,9 +1,10 @@
 //! The Kubernetes API as an actix-web application.
 //!
-//! [`serve`] runs it over the streams that a [`Listener`] accepts, so the same application works over TCP and in the
-//! simulator. hyper reads and writes HTTP, one request of a connection at a time. Handlers decode a request, call an
-//! actor, and encode the response; `resource` decides what a write changes. `identity` authenticates requests, `rights`
-//! authorizes them, and `flow` prioritizes them. Protobuf responses and HTTP/2 are not supported.
+//! [`serve`] runs the application over the streams that a [`Listener`] accepts, so the same application works over TCP
+//! and in the simulator. hyper reads and writes HTTP, and handles the requests of a connection one after the other.
+//! Handlers decode a request, call an actor, and encode the response; the module `crate::resource` decides what a write
+//! changes. The module `identity` authenticates requests, `rights` authorizes them, and `flow` prioritizes them.
+//! Protobuf responses and HTTP/2 are not supported.
 
 mod accept;
 mod adapter;

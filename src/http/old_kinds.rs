@@ -14,7 +14,7 @@ use crate::resource::kinds::registry::{self, AnyKind};
 use crate::resource::plan::codec;
 use crate::resource::selector::Selector;
 
-/// Both components run in the leader, so they are healthy if the leader responds.
+/// The names in `componentstatuses`. Both components run in the leader, so they are healthy if the leader responds.
 const COMPONENTS: [&str; 2] = ["controller-manager", "scheduler"];
 
 /// Answers a POST to `bindings`. It is handled as a POST to `pods/NAME/binding`, where NAME comes from the body.
@@ -32,8 +32,8 @@ pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpRespo
     write::write(call, Verb::Create, body).await
 }
 
-/// Answers `kubectl get componentstatuses`, for all or for one.
-pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
+/// Answers `kubectl get componentstatuses`, for all components or for the named one.
+pub(super) async fn component_statuses(call: &Call) -> Result<HttpResponse, Status> {
     let (kind, query, now) = (call.path.kind.row(), &call.query, call.context.wall());
     let renderer = Renderer::new(&call.path.kind, accept::form(call.accept())?, query)?;
     let (status, message) = match call.view(Consistency::Linearizable).await {
@@ -44,12 +44,15 @@ pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
         json!({"apiVersion": "v1", "kind": kind.kind, "metadata": {"name": name},
             "conditions": [{"type": "Healthy", "status": status, "message": message}]})
     };
+    // These objects are not stored, so they have no real revision.
+    let revision = 0;
     let mut out = Text::default();
     if let Some(name) = call.path.name.as_deref() {
         if !COMPONENTS.contains(&name) {
             return Err(Status::not_found(&kind, name));
         }
-        renderer.put_single(&mut out, &codec::encode(&component(name)), 0, now, true);
+        let (value, has_columns) = (codec::encode(&component(name)), true);
+        renderer.put_single(&mut out, &value, revision, now, has_columns);
     } else {
         let selector = Selector::parse(
             &kind,
@@ -60,11 +63,14 @@ pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
             .into_iter()
             .map(component)
             .filter(|item| selector.matches(item));
-        let items: Vec<_> = selected.map(|item| (0, codec::encode(&item))).collect();
+        let items: Vec<_> = selected
+            .map(|item| (revision, codec::encode(&item)))
+            .collect();
         let (head, tail) = renderer.list_envelope(&json!({}));
         out.put(head.as_bytes());
-        out = renderer.put_items(out, &items, false, now);
+        let has_earlier_items = false;
+        out = renderer.put_items(out, &items, has_earlier_items, now);
         out.put(tail.as_bytes());
     }
-    Ok(answer::in_pieces(out.finish(&call.context.answers)?))
+    Ok(answer::in_pieces(out.finish(&call.context.budget)?))
 }

@@ -1,4 +1,4 @@
-//! OpenAPI: the v3 documents that kubectl uses for `explain` and validation, and the one document of v2.
+//! OpenAPI: the v3 documents that kubectl uses for `explain` and validation, and the single v2 document.
 //!
 //! `documents.rs` builds the v3 documents of built-in kinds.
 
@@ -21,7 +21,7 @@ use crate::resource::custom::{self, Resource};
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::discovery::openapi;
 
-/// `/openapi/v2`, in JSON or, for Go's clients, in protobuf.
+/// `/openapi/v2`, in JSON, or in protobuf for clients that are written in Go.
 pub(super) async fn v2(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
     respond_v2(&request, &context)
         .await
@@ -29,8 +29,8 @@ pub(super) async fn v2(request: HttpRequest, context: web::Data<Context>) -> Htt
 }
 
 async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResponse, Status> {
-    let is_protobuf = accept::openapi_protobuf(header(request.headers(), ACCEPT))?;
-    let (format, content_type) = if is_protobuf {
+    let is_protobuf = accept::wants_openapi_protobuf(header(request.headers(), ACCEPT))?;
+    let (cache_key, content_type) = if is_protobuf {
         (
             "openapi v2 in protobuf",
             "application/com.github.proto-openapi.spec.v2.v1.0+protobuf",
@@ -38,15 +38,16 @@ async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResp
     } else {
         ("openapi v2", "application/json")
     };
-    let served = documents::served_kinds();
-    let build =
-        move |custom: &[Resource], _| openapi::v2::hashed_document(&served, custom, is_protobuf);
-    let view = context.definitions().await?;
-    let mut hash = context
-        .cached_response(view, format, Vec::new(), build)
+    let served_kinds = documents::served_kinds();
+    let build = move |custom: &[Resource], _| {
+        openapi::v2::hash_and_document(&served_kinds, custom, is_protobuf)
+    };
+    let view = context.definitions_view().await?;
+    let mut hash_and_body = context
+        .cached_response(view, cache_key, Vec::new(), build)
         .await?;
-    let body = hash.split_off(openapi::v2::HASH_BYTES);
-    let hash = String::from_utf8_lossy(&hash);
+    let hash = hash_and_body.split_to(openapi::v2::HASH_BYTES);
+    let (hash, body) = (String::from_utf8_lossy(&hash), hash_and_body);
     let etag = quoted(&hash);
     if is_cached_by_client(request, &hash) {
         return Ok(not_modified(etag));
@@ -55,7 +56,7 @@ async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResp
     builder
         .insert_header((ETAG, etag))
         .content_type(content_type);
-    answer::large(&mut builder, body, &context.answers)
+    answer::with_large_body(&mut builder, body, &context.budget)
 }
 
 fn not_modified(etag: String) -> HttpResponse {
@@ -64,11 +65,12 @@ fn not_modified(etag: String) -> HttpResponse {
         .finish()
 }
 
-/// `/openapi/v3`: the URL of each group version's document. It contains the document's hash, so clients can cache it.
+/// `/openapi/v3`: the URL of each group version's document. Each URL contains the document's hash, so clients can cache
+/// the document.
 pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
-    let built_in = context.documents.index().body.clone();
+    let built_in_index = context.openapi_documents.index().body.clone();
     let build = move |custom: &[Resource], extension_paths: Vec<Value>| {
-        let mut index: Value = serde_json::from_slice(&built_in).unwrap_or_default();
+        let mut index: Value = serde_json::from_slice(&built_in_index).unwrap_or_default();
         for (path, document) in openapi::custom::paths(custom) {
             index["paths"][path] = document;
         }
@@ -78,7 +80,7 @@ pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
         index.to_string().into_bytes()
     };
     let response = async {
-        let view = context.definitions().await?;
+        let view = context.definitions_view().await?;
         let servers = Extension::all(&view, None);
         let paths = servers
             .iter()
@@ -92,16 +94,16 @@ pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
     }
 }
 
-/// `/openapi/v3/<path>`.
+/// `/openapi/v3/<path>`: the document of one group version.
 pub(super) async fn document(
     request: HttpRequest,
     path: web::Path<String>,
     context: web::Data<Context>,
 ) -> HttpResponse {
     let path = path.trim_matches('/');
-    let built_in = context.documents.index().hashes.get(path).cloned();
-    let is_shared = built_in.is_some();
-    let found = match built_in {
+    let built_in_hash = context.openapi_documents.index().hashes.get(path).cloned();
+    let is_built_in = built_in_hash.is_some();
+    let found = match built_in_hash {
         Some(hash) => built_in_document(&context, path, hash).await,
         None => match extension_document(&context, &request, path).await {
             Some(answer) => return answer.unwrap_or_else(|status| answer::failure(&status)),
@@ -122,10 +124,11 @@ pub(super) async fn document(
     builder
         .insert_header((ETAG, quoted(&hash)))
         .content_type("application/json");
-    if is_shared {
+    if is_built_in {
+        // All clients share the cached bytes, so the bytes are not counted in the memory budget.
         return builder.body(body);
     }
-    answer::large(&mut builder, body, &context.answers)
+    answer::with_large_body(&mut builder, body, &context.budget)
         .unwrap_or_else(|status| answer::failure(&status))
 }
 
@@ -144,15 +147,17 @@ async fn built_in_document(
     path: &str,
     hash: String,
 ) -> Result<(Bytes, String), Status> {
-    if let Some(document) = context.documents.get(path) {
+    if let Some(document) = context.openapi_documents.get(path) {
         return Ok((document, hash));
     }
-    let unknown = Status::unknown_resource(&format!("/openapi/v3/{path}"));
+    let not_found = Status::unknown_resource(&format!("/openapi/v3/{path}"));
     let owned_path = path.to_owned();
     let build = move || documents::build(&owned_path);
     let document = context.state.workers.run(LONG_BYTES_MIN, build).await?;
     Ok((
-        context.documents.insert(path, document.ok_or(unknown)?),
+        context
+            .openapi_documents
+            .insert(path, document.ok_or(not_found)?),
         hash,
     ))
 }
@@ -163,8 +168,8 @@ async fn extension_document(
     request: &HttpRequest,
     path: &str,
 ) -> Option<Result<HttpResponse, Status>> {
-    let view = context.definitions().await.ok()?;
-    let server = Extension::at(&view, path)?;
+    let view = context.definitions_view().await.ok()?;
+    let server = Extension::for_path(&view, path)?;
     let identity = match Identity::of(request) {
         Ok(identity) => identity,
         Err(status) => return Some(Err(status)),
@@ -173,15 +178,15 @@ async fn extension_document(
     Some(extension::forward(context.clone(), identity, request, body, (view, server)).await)
 }
 
-/// The document of a group and version of custom resources. It is not cached, because it may have megabytes and clients
-/// cache it until its hash changes.
+/// The document of a group and version of custom resources. Also returns its hash. The server does not cache the
+/// document, because it may have megabytes, and clients keep their copy until the hash changes.
 async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String), Status> {
-    let unknown = || Status::unknown_resource(&format!("/openapi/v3/{path}"));
+    let not_found = || Status::unknown_resource(&format!("/openapi/v3/{path}"));
     let ["apis", group, version] = path.split('/').collect::<Vec<_>>()[..] else {
-        return Err(unknown());
+        return Err(not_found());
     };
-    let view = context.definitions().await?;
-    // Even a tiny definition has a document of 20 KB.
+    let view = context.definitions_view().await?;
+    // Even a tiny definition has a document of 20 KB, so the document is always built on another thread.
     let work_bytes = LONG_BYTES_MIN;
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
@@ -193,6 +198,6 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         Some((openapi::custom::document(&resources), hash))
     };
     let document = context.state.workers.run(work_bytes, build).await?;
-    let (body, hash) = document.ok_or_else(unknown)?;
+    let (body, hash) = document.ok_or_else(not_found)?;
     Ok((body.into(), hash))
 }

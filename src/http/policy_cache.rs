@@ -1,14 +1,14 @@
 //! [`PolicyCache`]: the cluster's RBAC policy, built from this node's own copy of the state.
 //!
-//! The cache is updated at each lookup. So a permission applies as soon as its binding can be read on this node, and
-//! authorization needs no other node.
+//! The cache is updated at each lookup. So a permission applies as soon as its RoleBinding can be read on this node,
+//! and authorization needs no other node.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use super::flow::Flows;
+use super::flow::FlowControl;
 use crate::resource::flow;
-use crate::resource::rbac::{GROUP, Policy, REVOKED};
+use crate::resource::rbac::{self, Policy};
 use crate::store::{Revision, View};
 
 /// The cached RBAC policy and flow control configuration.
@@ -16,13 +16,16 @@ pub(super) struct PolicyCache {
     /// The newest policy, and the view that it was built from.
     cached: RefCell<Option<(View, Rc<Policy>)>>,
     /// The flow control configuration. It is updated with the policy, so that a view's changes are scanned only once.
-    pub(super) flows: Rc<Flows>,
+    pub(super) flow_control: Rc<FlowControl>,
 }
 
 impl PolicyCache {
-    pub(super) fn new(flows: Rc<Flows>) -> Self {
+    pub(super) fn new(flow_control: Rc<FlowControl>) -> Self {
         let cached = RefCell::default();
-        Self { cached, flows }
+        Self {
+            cached,
+            flow_control,
+        }
     }
 
     /// The revision of the cached view, or 0.
@@ -47,9 +50,10 @@ impl PolicyCache {
             Some((old_view, policy)) if old_view.revision() == view.revision() => policy,
             Some((old_view, mut policy)) => {
                 for (key, record) in view.changes_since(&old_view) {
-                    let kind = key.split('/').next().unwrap_or_default();
-                    should_reload_flows |= kind.ends_with(flow::GROUP);
-                    if kind.ends_with(GROUP) || key == REVOKED {
+                    // A store key starts with `<plural>.<group>/`.
+                    let key_prefix = key.split('/').next().unwrap_or_default();
+                    should_reload_flows |= key_prefix.ends_with(flow::GROUP);
+                    if key_prefix.ends_with(rbac::GROUP) || key == rbac::REVOKED_KEY {
                         Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
                     }
                 }
@@ -57,7 +61,7 @@ impl PolicyCache {
             }
         };
         if should_reload_flows {
-            self.flows.reload(&view);
+            self.flow_control.reload(&view);
         }
         *cached = Some((view, policy.clone()));
         policy

@@ -18,34 +18,37 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::call::Call;
 use super::context::{Context, ask};
 use super::exec::read_pod;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use super::query::Query;
 use super::upgrade::{HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{self, Incoming};
-use crate::actors::api::ports::open;
+use crate::actors::api::ports::open_stream_message;
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecOutput};
 use crate::env::network::BoxStream;
 use crate::resource::Status;
 
+// The subprotocols that a client may choose.
 const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
-const CHANNELS: &str = "v4.channel.k8s.io";
-const SPDY: &str = "portforward.k8s.io";
+const WEBSOCKET_CHANNELS: &str = "v4.channel.k8s.io";
+const PLAIN_SPDY: &str = "portforward.k8s.io";
 
 /// The most ports in a query. Each port uses two of the 256 channels.
 const PORTS_MAX: usize = 128;
-/// The most pieces that are buffered for the client, and for each of its connections.
-const PIECES_MAX: usize = 16;
+/// The capacity of each queue of data pieces: the queue to the client, and the queue of each connection to the pod.
+const QUEUED_PIECES_MAX: usize = 16;
 /// The most bytes that are buffered between the SPDY frames and the WebSocket messages that carry them.
 const TUNNEL_BYTES_MAX: usize = 64 << 10;
+/// The most bytes of SPDY data in one WebSocket message.
 const TUNNEL_PIECE_BYTES_MAX: usize = 16 << 10;
 
-/// Answers `GET …/pods/<name>/portforward`, and POST, which older clients use.
+/// Handles a request to `…/pods/<name>/portforward`. Newer clients use GET, and older clients use POST.
 pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let pod = read_pod(&call).await?;
-    let open = open(&pod, StreamTarget::Port(0))?;
+    // Port 0 is a placeholder. Each forwarded connection sets its own port.
+    let open_message = open_stream_message(&pod, StreamTarget::Port(0))?;
     if pod["status"]["phase"] != "Running" {
-        let (name, phase) = (&open.pod, &pod["status"]["phase"]);
+        let (name, phase) = (&open_message.pod, &pod["status"]["phase"]);
         let message = format!(
             "unable to forward port because pod {name} is not running: its phase is {phase}"
         );
@@ -54,31 +57,31 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => {
-            upgrade_request.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?
+            upgrade_request.choose(&[SPDY_IN_WEBSOCKET, WEBSOCKET_CHANNELS])?
         }
-        UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[SPDY])?,
+        UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[PLAIN_SPDY])?,
     };
     let ports = match protocol {
-        CHANNELS => ports(&call.query)?,
+        WEBSOCKET_CHANNELS => parse_ports(&call.query)?,
         _ => Vec::new(),
     };
     let options = json!({"ports": ports});
-    call.permit("PodPortForwardOptions", options).await?;
-    let reservation = call.context.answers.hold_stream()?;
-    let guard = call.context.metrics.stream(Label {
+    call.admit_connect("PodPortForwardOptions", options).await?;
+    let reservation = call.context.budget.hold_stream()?;
+    let guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.label
     });
-    let pod = Pod {
+    let pod = TargetPod {
         context: call.context.clone(),
-        open,
+        open_message,
     };
     Ok(call
         .upgrade
         .accept(&upgrade_request, protocol, async move |stream| {
             let _guards = (reservation, guard);
             let result = match protocol {
-                CHANNELS => by_channels::serve(stream, &pod, ports).await,
+                WEBSOCKET_CHANNELS => by_channels::serve(stream, &pod, ports).await,
                 SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
                 _ => by_spdy::serve(stream, &pod).await,
             };
@@ -89,7 +92,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
 }
 
 /// The ports of a query: `ports=80&ports=81,82`.
-fn ports(query: &Query) -> Result<Vec<u16>, Status> {
+fn parse_ports(query: &Query) -> Result<Vec<u16>, Status> {
     let values = query.all("ports").flat_map(|values| values.split(','));
     let port = |value: &str| {
         let port = value.parse::<u16>().ok().filter(|port| *port > 0);
@@ -105,19 +108,19 @@ fn ports(query: &Query) -> Result<Vec<u16>, Status> {
 
 /// The pod that connections are forwarded to.
 #[derive(Clone)]
-struct Pod {
+struct TargetPod {
     context: web::Data<Context>,
-    open: OpenStream,
+    open_message: OpenStream,
 }
 
 /// An event of one forwarded connection: data from the pod, or the end of the connection.
 enum PortEvent {
     Data(Bytes),
-    /// With the error, if there was one.
+    /// The connection has ended. Holds the error message, if there was an error.
     Ended(Option<String>),
 }
 
-impl Pod {
+impl TargetPod {
     /// Connects to a port, and carries data in both directions until the pod has sent everything.
     async fn forward_port(
         self,
@@ -125,20 +128,20 @@ impl Pod {
         mut input: mpsc::Receiver<Bytes>,
         mut emit: impl AsyncFnMut(PortEvent),
     ) {
-        let (pod, uid) = (self.open.pod.clone(), self.open.uid.clone());
+        let (pod, uid) = (self.open_message.pod.clone(), self.open_message.uid.clone());
         let error_message =
             |why: &str| format!("error forwarding port {port} to pod {pod}, uid {uid}: {why}");
-        let open = OpenStream {
+        let open_message = OpenStream {
             target: StreamTarget::Port(port),
-            ..self.open
+            ..self.open_message
         };
-        let _reservation = match self.context.answers.hold_forwarded() {
+        let _reservation = match self.context.budget.hold_forwarded_port() {
             Ok(reservation) => reservation,
             Err(status) => {
                 return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
             }
         };
-        let connected = ask(&self.context.state.streams, open)
+        let connected = ask(&self.context.state.streams, open_message)
             .await
             .and_then(|connected| connected);
         let Exec {
@@ -184,11 +187,11 @@ impl Pod {
 }
 
 /// Carries SPDY frames inside of WebSocket messages.
-async fn serve_spdy_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
+async fn serve_spdy_tunnel(stream: BoxStream, pod: &TargetPod) -> io::Result<()> {
     let (tunnel_end, spdy_end) = tokio::io::duplex(TUNNEL_BYTES_MAX);
     let (read, write) = tokio::io::split(stream);
     let (mut from_spdy, mut to_spdy) = tokio::io::split(tunnel_end);
-    let (pings, mut pending_pings) = mpsc::channel(PIECES_MAX);
+    let (pings, mut pending_pings) = mpsc::channel(QUEUED_PIECES_MAX);
     let forward_input = async {
         let mut reader = websocket::Reader::new(read);
         while let Some(incoming) = reader.next().await? {
@@ -210,9 +213,9 @@ async fn serve_spdy_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
                 biased;
                 Some(ping) = pending_pings.recv() => writer.pong(&ping).await?,
                 _ = heartbeat.tick() => writer.pong(b"").await?,
-                read = from_spdy.read(&mut bytes) => match read? {
+                result = from_spdy.read(&mut bytes) => match result? {
                     0 => return writer.close().await,
-                    read => writer.send(&bytes[..read]).await?,
+                    length => writer.send(&bytes[..length]).await?,
                 },
             }
         }
@@ -231,7 +234,7 @@ mod tests {
 
     #[test]
     fn ports_are_parsed_from_lists_and_repeated_parameters() {
-        let parse = |text: &str| ports(&Query::parse(text).unwrap());
+        let parse = |text: &str| parse_ports(&Query::parse(text).unwrap());
         assert_eq!(parse("ports=80&ports=81,82").unwrap(), [80, 81, 82]);
         for bad in ["", "ports=", "ports=0", "ports=x", "ports=70000"] {
             assert_eq!(parse(bad).unwrap_err().code, 400, "{bad}");

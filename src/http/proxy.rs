@@ -1,8 +1,8 @@
 //! `…/pods/NAME/proxy/PATH` and `…/services/NAME/proxy/PATH`: forwards a request to a server in a pod, so that `kubectl
 //! proxy` can show the web pages of a cluster without an Ingress.
 //!
-//! NAME may be `https:NAME:PORT`, with the name or the number of a port. WebSockets, and endpoints that are not pods,
-//! are not supported.
+//! NAME may also have the form `https:NAME:PORT`, where PORT is the name or the number of a port. WebSockets, and
+//! endpoints that are not pods, are not supported.
 
 mod links;
 mod server;
@@ -21,10 +21,10 @@ use serde_json::json;
 
 use self::server::Server;
 use super::answer;
-use super::budget::{Answers, CompleteBody};
+use super::budget::{CompleteBody, MemoryBudget};
 use super::call::Call;
 use super::context::ask;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use crate::actors::api::ports::into_stream;
 use crate::actors::protocol::messages::Consistency;
 use crate::env::workers::LONG_BYTES_MIN;
@@ -35,8 +35,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The most bytes of a response that are buffered for the client. Also the limit for the response head.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Headers that are not forwarded: hop-by-hop headers (RFC 9110, 7.6.1), and the client's credentials for this API.
-/// Pages are requested without compression, because their links are rewritten.
-const NOT_FORWARDED: [HeaderName; 9] = [
+/// `Accept-Encoding` is removed so that pages arrive without compression, because their links are rewritten.
+const UNFORWARDED_HEADERS: [HeaderName; 9] = [
     header::ACCEPT_ENCODING,
     header::AUTHORIZATION,
     header::CONNECTION,
@@ -60,9 +60,13 @@ impl Target {
     /// `uri` must be exactly as the client sent it, because a server may treat `/a` and `/a/` differently.
     fn of(uri: &Uri) -> Self {
         // /api/v1/namespaces/NAMESPACE/pods/NAME/proxy/PATH
-        const PARTS: usize = 8;
+        // The prefix ends before the eighth slash.
+        const PATH_SLASH_NUMBER: usize = 8;
         let path = uri.path();
-        let end = path.match_indices('/').nth(PARTS - 1).map(|(at, _)| at);
+        let end = path
+            .match_indices('/')
+            .nth(PATH_SLASH_NUMBER - 1)
+            .map(|(at, _)| at);
         let (prefix, rest) = path.split_at(end.unwrap_or(path.len()));
         Self {
             prefix: prefix.to_owned(),
@@ -118,15 +122,15 @@ pub(super) async fn forward(
         "Service" => "ServiceProxyOptions",
         _ => "PodProxyOptions",
     };
-    call.permit(kind, json!({"path": target.path_and_query()}))
+    call.admit_connect(kind, json!({"path": target.path_and_query()}))
         .await?;
-    let reservation = call.context.answers.hold_stream()?;
-    let unreachable =
+    let reservation = call.context.budget.hold_stream()?;
+    let unreachable_error =
         |why: String| Status::unavailable(format!("error trying to reach service: {why}"));
-    let opened = ask(&call.context.state.streams, server.open.clone()).await?;
-    let opened = opened.map_err(|status| unreachable(status.message))?;
+    let opened = ask(&call.context.state.streams, server.open_message.clone()).await?;
+    let opened = opened.map_err(|status| unreachable_error(status.message))?;
     let stream = into_stream(opened);
-    let request = request(&call.headers, method, &target, body.bytes())?;
+    let request = upstream_request(&call.headers, method, &target, body.bytes())?;
     let sending = async {
         if server.has_tls {
             send(
@@ -142,19 +146,21 @@ pub(super) async fn forward(
     let upstream_response = result.map_err(|_| {
         Status::timeout(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))
     })?;
-    let upstream_response = upstream_response.map_err(|error| unreachable(error.to_string()))?;
-    let guard = call.context.metrics.stream(Label {
+    let upstream_response =
+        upstream_response.map_err(|error| unreachable_error(error.to_string()))?;
+    let guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
         ..call.label
     });
-    // The response may have any size and may pause for any time.
-    let guards = (reservation, guard, call.limit.lift());
-    let response = response(upstream_response, &target, &call.context.answers, guards).await;
-    response.map_err(|error| unreachable(error.to_string()))
+    // The response may have any size and the client may pause for any time.
+    let guards = (reservation, guard, call.write_timeout.disable());
+    client_response(upstream_response, &target, &call.context.budget, guards)
+        .await
+        .map_err(|error| unreachable_error(error.to_string()))
 }
 
 /// Converts the client's request to the one that the pod receives.
-pub(super) fn request(
+pub(super) fn upstream_request(
     headers: &HeaderMap,
     method: &Method,
     target: &Target,
@@ -164,7 +170,7 @@ pub(super) fn request(
         .method(method.as_str())
         .uri(target.path_and_query());
     for (name, value) in headers {
-        if !NOT_FORWARDED.contains(name) {
+        if !UNFORWARDED_HEADERS.contains(name) {
             request = request.header(name.as_str(), value.as_bytes());
         }
     }
@@ -198,10 +204,11 @@ where
 }
 
 /// Converts the pod's response to the one that the client receives. Links in pages are rewritten to use this proxy.
-pub(super) async fn response<G: 'static>(
+/// `guards` is kept alive as long as the body is streamed.
+pub(super) async fn client_response<G: 'static>(
     upstream_response: hyper::Response<Incoming>,
     target: &Target,
-    answers: &Answers,
+    budget: &MemoryBudget,
     guards: G,
 ) -> hyper::Result<HttpResponse> {
     let (head, mut body) = upstream_response.into_parts();
@@ -216,7 +223,7 @@ pub(super) async fn response<G: 'static>(
         if name == header::LOCATION {
             let location = value.to_str().unwrap_or_default();
             response.append_header((name, links::rewrite_link(location, &target.prefix)));
-        } else if !NOT_FORWARDED.contains(&name) {
+        } else if !UNFORWARDED_HEADERS.contains(&name) {
             response.append_header((name, value));
         }
     }
@@ -227,7 +234,7 @@ pub(super) async fn response<G: 'static>(
         let (page, is_complete) = links::read_page(&mut body).await?;
         if is_complete {
             return Ok(
-                match answers.keep(links::rewrite_page(&page, &target.prefix)) {
+                match budget.hold_text(links::rewrite_page(&page, &target.prefix)) {
                     Ok(page) => response.body(page),
                     // Not 429, because the pod has already handled the request, and clients would repeat it.
                     Err(status) => answer::failure(&Status::timeout(status.message)),

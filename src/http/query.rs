@@ -42,7 +42,7 @@ impl Query {
         self.0.push((name.to_owned(), value));
     }
 
-    /// A parameter's text; `None` if absent, which is not the same as empty.
+    /// A parameter's text; `None` if the parameter is absent. An empty parameter gives `Some("")`.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let first = self.0.iter().find(|(key, _)| key == name);
         first.map(|(_, value)| value.as_str())
@@ -76,7 +76,7 @@ impl Query {
     }
 
     /// A number that may be negative; `None` if absent or empty.
-    pub(super) fn signed(&self, name: &str) -> Result<Option<i64>, Status> {
+    pub(super) fn signed_number(&self, name: &str) -> Result<Option<i64>, Status> {
         self.parse_number(name, "a number")
     }
 
@@ -97,7 +97,8 @@ impl Query {
         Ok(Some(number))
     }
 
-    /// Checks the parameters that are required, or only allowed, for server-side apply.
+    /// Checks the parameters of a patch. Server-side apply requires `fieldManager`, and only server-side apply allows
+    /// `force`.
     pub(super) fn check_patch(&self, patch_type: PatchType) -> Result<(), Status> {
         let is_apply = patch_type == PatchType::Apply;
         let mut causes = Causes::default();
@@ -136,7 +137,7 @@ impl Query {
         Ok(Options {
             dry_run: self.get("dryRun").is_some(),
             field_validation: self.text("fieldValidation").to_owned(),
-            field_manager: manager_or_agent(manager, user_agent),
+            field_manager: field_manager_or_default(manager, user_agent),
             force: self.flag("force"),
             heard: None,
         })
@@ -161,12 +162,13 @@ pub(super) fn check_dry_run(value: &str) -> Result<(), Status> {
     )))
 }
 
-fn manager_or_agent(manager: &str, user_agent: &str) -> String {
+fn field_manager_or_default(manager: &str, user_agent: &str) -> String {
     if !manager.is_empty() {
         return manager.to_owned();
     }
     let name = user_agent.split('/').next().unwrap_or_default();
     let printable = name.chars().filter(|c| !c.is_control());
+    // A character has at most 4 bytes.
     printable.take(FIELD_MANAGER_BYTES_MAX / 4).collect()
 }
 
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_has_only_the_options_of_its_type() {
+    fn apply_requires_a_field_manager_and_other_patches_refuse_force() {
         let check = |text: &str, patch_type| {
             let checked = Query::parse(text).unwrap().check_patch(patch_type);
             checked.map_err(|status| status.message)

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::accept::{self, Form};
 use super::answer;
 use super::call::Call;
-use super::convert::convert;
+use super::convert::convert_and_cache;
 use super::query::Query;
 use super::render::{self, Renderer};
 use super::route::ResourcePath;
@@ -20,8 +20,8 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
     let view = call.view(consistency(&call.query)?).await?;
     let record = find(&view, &call.path)?;
-    let value = std::iter::once(record.value.clone());
-    convert(&call.context, &call.flow, &call.path.kind, value).await?;
+    let values = std::iter::once(record.value.clone());
+    convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
     if call.path.subresource.as_deref() == Some("scale") {
         let object = decode(call, record).await?;
         return Ok(answer::value(&scale_of(&call.path.kind.row(), &object)));
@@ -29,7 +29,7 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
     let work_bytes = if renderer.needs_decoding() {
-        call.path.kind.read_bytes(value.len())
+        call.path.kind.decode_work_bytes(value.len())
     } else {
         0
     };
@@ -41,27 +41,28 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
         out
     };
     let out = call.context.state.workers.run(work_bytes, render).await?;
-    Ok(answer::in_pieces(out.finish(&call.context.answers)?))
+    Ok(answer::in_pieces(out.finish(&call.context.budget)?))
 }
 
-/// How new the answer must be: without a `resourceVersion` the newest, otherwise at least that revision.
+/// The consistency that the query requires. Without a `resourceVersion`, the read is linearizable. With a
+/// `resourceVersion`, the state must have at least that revision.
 pub(super) fn consistency(query: &Query) -> Result<Consistency, Status> {
-    Ok(match revision(query)? {
+    Ok(match requested_revision(query)? {
         None => Consistency::Linearizable,
         Some(revision) => Consistency::AtLeast(revision),
     })
 }
 
 /// The query's `resourceVersion`; `None` if absent or empty.
-pub(super) fn revision(query: &Query) -> Result<Option<Revision>, Status> {
+pub(super) fn requested_revision(query: &Query) -> Result<Option<Revision>, Status> {
     query.number("resourceVersion")
 }
 
-/// Decodes a record; a large one on another thread.
+/// Decodes a record. A large record is decoded on another thread.
 pub(super) async fn decode(call: &Call, record: &Record) -> Result<Value, Status> {
     let (value, revision) = (record.value.clone(), record.mod_revision);
     let kind = call.path.kind.clone();
-    let work_bytes = kind.read_bytes(value.len());
+    let work_bytes = kind.decode_work_bytes(value.len());
     let decode = move || render::decode(&kind, &value, revision);
     let workers = &call.context.state.workers;
     Ok(workers.run(work_bytes, decode).await?)

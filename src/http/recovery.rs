@@ -5,22 +5,23 @@
 
 use actix_web::{HttpRequest, HttpResponse, web};
 
-use super::audit::Unanswered;
+use super::audit::DisconnectGuard;
 use super::context::{Context, ask};
 use super::{answer, body};
 use crate::actors::protocol::messages::Recover;
 use crate::resource::Status;
 
-/// Answers a POST of a [`Recover`] with the plan, or with the result.
+/// Handles the POST of a [`Recover`] request. The response holds the recovery plan, or the result of executing the
+/// plan.
 pub(super) async fn recover(
     request: HttpRequest,
     context: web::Data<Context>,
     payload: web::Payload,
 ) -> HttpResponse {
-    let unanswered = Unanswered::new(&context, &request);
-    let recovered = try_recover(&context, payload).await;
-    unanswered.answered();
-    match recovered {
+    let audit_guard = DisconnectGuard::new(&context, &request);
+    let result = try_recover(&context, payload).await;
+    audit_guard.disarm();
+    match result {
         Ok(response) => response,
         Err(status) => answer::failure(&status),
     }
@@ -28,8 +29,8 @@ pub(super) async fn recover(
 
 async fn try_recover(context: &Context, payload: web::Payload) -> Result<HttpResponse, Status> {
     let body = body::read(payload, &context.bodies).await?;
-    let recover: Recover = serde_json::from_slice(&body)
+    let message: Recover = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid recovery request: {error}")))?;
-    let recovery = ask(&context.state.recovery, recover).await??;
+    let recovery = ask(&context.state.recovery, message).await??;
     Ok(HttpResponse::Ok().json(recovery))
 }

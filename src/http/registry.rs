@@ -24,31 +24,33 @@ use kagero_images::{Digest, Reference, Version};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::actors::registry::{MANIFEST_BYTES_MAX, Pieces, Registry, invalid, not_found};
+use crate::actors::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
 use crate::env::local_client::LocalClient;
 use crate::env::network::Listener;
 use crate::resource::Status;
 
-/// The most connections of other local users that wait for their 403; more are closed at once. Connections of allowed
-/// users are not limited.
-const UNTRUSTED_MAX: usize = 16;
+/// The most open connections of untrusted local users. Such a connection only gets a 403 response. Further connections
+/// of such users are closed at once. Connections of allowed users are not limited.
+const UNTRUSTED_CONNECTIONS_MAX: usize = 16;
 /// Pause after a failed accept, so that the loop does not spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const DIGEST_HEADER: &str = "docker-content-digest";
 
-/// The head of an answer, and its body.
-type ResponseParts = (Builder, Pieces);
+/// The head of a response, and its body.
+type ResponseParts = (Builder, BlobStream);
 type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
 
-/// Accepts connections for ever.
+/// Accepts connections forever.
 pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
-    let untrusted_slots = Arc::new(Semaphore::new(UNTRUSTED_MAX));
+    let untrusted_slots = Arc::new(Semaphore::new(UNTRUSTED_CONNECTIONS_MAX));
     loop {
-        let (Ok((stream, from)), Ok(to)) = (listener.accept().await, listener.local_addr()) else {
+        let (Ok((stream, peer)), Ok(local_address)) =
+            (listener.accept().await, listener.local_addr())
+        else {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let client = LocalClient::of(from.address, to).await;
+        let client = LocalClient::identify(peer.address, local_address).await;
         let is_untrusted = client == LocalClient::Stranger;
         let permit = is_untrusted.then(|| untrusted_slots.clone().try_acquire_owned());
         let Ok(permit) = permit.transpose() else {
@@ -93,7 +95,7 @@ async fn respond(
     Ok(response.expect("headers have only numbers, digests, checked names and constants"))
 }
 
-/// Why a request is not allowed.
+/// The reason why a request is refused; `None` if the request is allowed.
 fn refusal_reason<B>(
     client: LocalClient,
     is_worker: bool,
@@ -109,6 +111,7 @@ fn refusal_reason<B>(
     let is_direct = matches!(host, "localhost" | "127.0.0.1" | "[::1]")
         && !headers.contains_key(ORIGIN)
         && !headers.contains_key("x-forwarded-for");
+    // This process also connects on behalf of others, for example for `kubectl port-forward`, so it may not push.
     let is_push = !request.method().is_safe();
     if client == LocalClient::Stranger {
         Some(
@@ -140,22 +143,29 @@ async fn route(
     if path.is_empty() {
         return Ok(with_body(head(200), "{}"));
     }
-    let (folder, last) = path.rsplit_once('/').ok_or_else(not_served)?;
+    // A path is `<repository>/manifests/<version>`, `<repository>/blobs/<digest>` or `<repository>/blobs/uploads/<id>`.
+    let (folder, last_segment) = path.rsplit_once('/').ok_or_else(not_served)?;
     match (
         folder.rsplit_once('/').ok_or_else(not_served)?,
         method.as_str(),
     ) {
         ((repository, "manifests"), "GET" | "HEAD") => {
-            get_manifest(registry, reference(repository, last)?).await
+            get_manifest(registry, parse_reference(repository, last_segment)?).await
         }
         ((repository, "manifests"), "PUT") => {
-            put_manifest(registry, reference(repository, last)?, request.into_body()).await
+            put_manifest(
+                registry,
+                parse_reference(repository, last_segment)?,
+                request.into_body(),
+            )
+            .await
         }
         ((_, "blobs"), "GET" | "HEAD") => {
-            let digest = digest(last)?;
-            // A pushing client uses HEAD to find out which blobs it can skip. So only this node's own disk counts.
+            let digest = parse_digest(last_segment)?;
+            // A pushing client uses HEAD to find out which blobs it can skip. So HEAD only finds the blobs on this
+            // node's own disk.
             let (size, pieces) = if method == Method::HEAD {
-                (registry.renew(&digest).await?, once(Bytes::new()))
+                (registry.renew(&digest).await?, single_piece(Bytes::new()))
             } else {
                 registry.open(&digest).await?
             };
@@ -166,12 +176,13 @@ async fn route(
                 pieces,
             ))
         }
-        ((blobs, "uploads"), "POST" | "PATCH" | "PUT" | "DELETE") => {
-            let repository = blobs.strip_suffix("/blobs").ok_or_else(not_served)?;
-            reference(repository, "latest")?;
+        ((blobs_path, "uploads"), "POST" | "PATCH" | "PUT" | "DELETE") => {
+            let repository = blobs_path.strip_suffix("/blobs").ok_or_else(not_served)?;
+            // This only validates the repository's name.
+            parse_reference(repository, "latest")?;
             let id = match method {
                 Method::POST => registry.begin_upload().await?,
-                _ => last.parse().map_err(|_| not_served())?,
+                _ => last_segment.parse().map_err(|_| not_served())?,
             };
             upload(registry, repository, id, request).await
         }
@@ -193,7 +204,7 @@ async fn upload(
     let digest_parameter =
         url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
     let digest = digest_parameter
-        .map(|(_, text)| digest(&text))
+        .map(|(_, text)| parse_digest(&text))
         .transpose()?;
     let pieces = request
         .into_body()
@@ -203,7 +214,7 @@ async fn upload(
         .append(id, pieces.boxed_local(), digest.clone())
         .await?;
     if let Some(digest) = digest {
-        return Ok(created(repository, "blobs", &digest));
+        return Ok(created_response(repository, "blobs", &digest));
     }
     let head = head(202)
         .header(LOCATION, format!("/v2/{repository}/blobs/uploads/{id}"))
@@ -215,7 +226,7 @@ async fn upload(
 async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<ResponseParts, Status> {
     const OCI_IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
     const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-    const DOCKER: [&str; 2] = [
+    const DOCKER_TYPES: [&str; 2] = [
         "application/vnd.docker.distribution.manifest.v2+json",
         "application/vnd.docker.distribution.manifest.list.v2+json",
     ];
@@ -230,13 +241,15 @@ async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Respon
     let text = registry.manifest(&digest).await?;
     let parsed: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
     // A manifest in a Docker format always has a `mediaType`. An OCI manifest may omit it.
-    let oci = if parsed["manifests"].is_array() {
+    let oci_type = if parsed["manifests"].is_array() {
         OCI_INDEX
     } else {
         OCI_IMAGE
     };
-    let kind = DOCKER.into_iter().find(|kind| parsed["mediaType"] == *kind);
-    let head = head(200).header(CONTENT_TYPE, kind.unwrap_or(oci));
+    let docker_type = DOCKER_TYPES
+        .into_iter()
+        .find(|media_type| parsed["mediaType"] == *media_type);
+    let head = head(200).header(CONTENT_TYPE, docker_type.unwrap_or(oci_type));
     Ok(with_body(head.header(DIGEST_HEADER, digest.as_str()), text))
 }
 
@@ -257,29 +270,29 @@ async fn put_manifest(
         Version::Tag(_) => Digest::of(&text),
         Version::Digest(digest) => digest.clone(),
     };
-    registry.write(&digest, once(text)).await?;
+    registry.write(&digest, single_piece(text)).await?;
     // A manifest without a tag is for one platform; the index that lists it is pushed later.
     if let Version::Tag(tag) = &name.version {
         registry
             .publish_image(format!("{}:{tag}", name.repository), digest.clone())
             .await?;
     }
-    Ok(created(&name.repository, "manifests", &digest))
+    Ok(created_response(&name.repository, "manifests", &digest))
 }
 
-/// Checks a repository with a tag or a digest.
-fn reference(repository: &str, version: &str) -> Result<Reference, Status> {
+/// Parses the name of an image. `version` is a tag or a digest.
+fn parse_reference(repository: &str, version: &str) -> Result<Reference, Status> {
     let separator = if version.contains(':') { '@' } else { ':' };
     let name = format!("localhost/{repository}{separator}{version}");
     name.parse()
         .map_err(|error| invalid(&format!("{name}: {error}")))
 }
 
-fn digest(text: &str) -> Result<Digest, Status> {
+fn parse_digest(text: &str) -> Result<Digest, Status> {
     text.parse::<Digest>().map_err(|error| invalid(&error))
 }
 
-fn created(repository: &str, folder: &str, digest: &Digest) -> ResponseParts {
+fn created_response(repository: &str, folder: &str, digest: &Digest) -> ResponseParts {
     let head = head(201).header(LOCATION, format!("/v2/{repository}/{folder}/{digest}"));
     with_body(head.header(DIGEST_HEADER, digest.as_str()), "")
 }
@@ -292,10 +305,10 @@ fn head(code: u16) -> Builder {
 
 fn with_body(head: Builder, body: impl Into<Bytes>) -> ResponseParts {
     let body = body.into();
-    (head.header(CONTENT_LENGTH, body.len()), once(body))
+    (head.header(CONTENT_LENGTH, body.len()), single_piece(body))
 }
 
-fn once(piece: Bytes) -> Pieces {
+fn single_piece(piece: Bytes) -> BlobStream {
     stream::iter([Ok(piece)]).boxed_local()
 }
 
@@ -304,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_through_a_browser_or_proxy_of_root_are_refused() {
+    fn requests_through_a_browser_or_proxy_are_refused_even_for_root() {
         use LocalClient::{Owner, ThisProcess};
         for (client, method, host, header, is_allowed) in [
             (Owner, "PUT", "localhost:5000", "accept", true),

@@ -18,14 +18,14 @@ use crate::store::Revision;
 pub(super) struct Renderer {
     kind: AnyKind,
     form: Form,
-    include: IncludeObject,
+    include_object: IncludeObject,
 }
 
 impl Renderer {
     /// A renderer for a form, with the query's `includeObject`.
     pub(super) fn new(kind: &AnyKind, form: Form, query: &Query) -> Result<Self, Status> {
         let requested = query.text("includeObject");
-        let include = IncludeObject::parse(requested).ok_or_else(|| {
+        let include_object = IncludeObject::parse(requested).ok_or_else(|| {
             Status::bad_request(format!(
                 "includeObject: Unsupported value: {requested:?}: supported values: \"Metadata\", \
                  \"None\", \"Object\""
@@ -34,7 +34,7 @@ impl Renderer {
         Ok(Self {
             kind: kind.clone(),
             form,
-            include,
+            include_object,
         })
     }
 
@@ -52,16 +52,16 @@ impl Renderer {
         self.form != Form::Object || !is_served_as_stored
     }
 
-    /// Appends items of a list, each with its revision. `has_items` says whether other items come before them.
+    /// Appends items of a list, each with its revision. `has_earlier_items` says whether other items come before them.
     pub(super) fn put_items(
         &self,
         mut out: Text,
         items: &[(Revision, Bytes)],
-        mut has_items: bool,
+        mut has_earlier_items: bool,
         now: jiff::Timestamp,
     ) -> Text {
         for (revision, value) in items {
-            if std::mem::replace(&mut has_items, true) {
+            if std::mem::replace(&mut has_earlier_items, true) {
                 out.put(b",");
             }
             self.put_item(&mut out, value, *revision, now);
@@ -88,8 +88,10 @@ impl Renderer {
                 }
                 out.put_json(&object);
             }
-            (Form::Table, _) => out.put_json(&self.row(value, revision, now)),
-            (Form::Partial, _) => out.put_json(&partial(decode_stored(value, revision))),
+            (Form::Table, _) => out.put_json(&self.table_row(value, revision, now)),
+            (Form::PartialMetadata, _) => {
+                out.put_json(&to_partial_metadata(decode_stored(value, revision)))
+            }
         }
     }
 
@@ -106,18 +108,19 @@ impl Renderer {
         if self.form != Form::Table {
             return self.put_item(out, value, revision, now);
         }
-        let row = self.row(value, revision, now);
+        let row = self.table_row(value, revision, now);
         out.put_json(&self.table(&[row], revision, has_columns));
     }
 
-    /// Appends the object of a bookmark, which has little more than a revision.
+    /// Appends the object of a watch's `BOOKMARK` event. The object holds only a revision and the given annotations.
     pub(super) fn put_bookmark(&self, out: &mut Text, revision: Revision, annotations: Value) {
         if self.form == Form::Table {
-            return out.put_json(&self.table(&[], revision, false));
+            let has_columns = false;
+            return out.put_json(&self.table(&[], revision, has_columns));
         }
         let kind = self.kind.row();
         let (kind, api_version) = match self.form {
-            Form::Partial => ("PartialObjectMetadata", "meta.k8s.io/v1".to_owned()),
+            Form::PartialMetadata => ("PartialObjectMetadata", "meta.k8s.io/v1".to_owned()),
             _ => (kind.kind, kind.api_version()),
         };
         let mut metadata =
@@ -131,10 +134,14 @@ impl Renderer {
 
     /// The JSON before and after the items of a list with this metadata.
     pub(super) fn list_envelope(&self, metadata: &Value) -> (String, &'static str) {
-        let row = self.kind.row();
-        let (kind, api_version, items) = match self.form {
-            Form::Object => (row.list_kind(), row.api_version(), "\"items\":[".to_owned()),
-            Form::Partial => (
+        let kind_info = self.kind.row();
+        let (kind, api_version, items_opening) = match self.form {
+            Form::Object => (
+                kind_info.list_kind(),
+                kind_info.api_version(),
+                "\"items\":[".to_owned(),
+            ),
+            Form::PartialMetadata => (
                 "PartialObjectMetadataList".to_owned(),
                 "meta.k8s.io/v1".to_owned(),
                 "\"items\":[".to_owned(),
@@ -144,23 +151,23 @@ impl Renderer {
                 "meta.k8s.io/v1".to_owned(),
                 format!(
                     "\"columnDefinitions\":{},\"rows\":[",
-                    table::column_definitions(&row)
+                    table::column_definitions(&kind_info)
                 ),
             ),
         };
         let head = format!(
-            "{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{metadata},{items}"
+            "{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{metadata},{items_opening}"
         );
         (head, "]}\n")
     }
 
-    fn row(&self, value: &[u8], revision: Revision, now: jiff::Timestamp) -> Value {
+    fn table_row(&self, value: &[u8], revision: Revision, now: jiff::Timestamp) -> Value {
         let object = decode(&self.kind, value, revision);
-        table::row(&self.kind.row(), &object, now, self.include)
+        table::row(&self.kind.row(), &object, now, self.include_object)
     }
 
-    fn table(&self, rows: &[Value], revision: Revision, columns: bool) -> Value {
-        let columns = columns.then(|| table::column_definitions(&self.kind.row()));
+    fn table(&self, rows: &[Value], revision: Revision, has_columns: bool) -> Value {
+        let columns = has_columns.then(|| table::column_definitions(&self.kind.row()));
         json!({
             "kind": "Table",
             "apiVersion": "meta.k8s.io/v1",
@@ -184,8 +191,8 @@ fn decode_stored(value: &[u8], revision: Revision) -> Value {
     codec::decode(value, revision).expect("the write path stores nothing but JSON objects")
 }
 
-/// Only the metadata of an object.
-pub(super) fn partial(mut object: Value) -> Value {
+/// Reduces an object to its metadata, as a `PartialObjectMetadata`.
+pub(super) fn to_partial_metadata(mut object: Value) -> Value {
     json!({
         "kind": "PartialObjectMetadata",
         "apiVersion": "meta.k8s.io/v1",

@@ -6,13 +6,13 @@ use actix_web::body::MessageBody;
 use actix_web::http::Method;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 
-use super::audit::Unanswered;
+use super::audit::DisconnectGuard;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
 use super::context::Context;
 use super::flow::BodyBytes;
 use super::identity::Identity;
-use super::metrics::Label;
+use super::metrics::RequestLabels;
 use super::query::Query;
 use super::rights::WhileAllowed;
 use super::route::{self, OriginalUri, ResourcePath, Route};
@@ -32,9 +32,9 @@ pub(super) async fn handle(
     payload: web::Payload,
     context: web::Data<Context>,
 ) -> HttpResponse {
-    let unanswered = Unanswered::new(&context, &request);
+    let audit_guard = DisconnectGuard::new(&context, &request);
     let response = read_and_dispatch(&request, payload, context.clone()).await;
-    unanswered.answered();
+    audit_guard.disarm();
     response.unwrap_or_else(|status| answer::failure(&status))
 }
 
@@ -62,7 +62,7 @@ async fn dispatch(
     let view = if route::is_built_in(path) {
         None
     } else {
-        Some(context.definitions().await?)
+        Some(context.definitions_view().await?)
     };
     if let Some(view_and_server) = find_extension(path, view.as_ref())? {
         return extension::forward(context, identity, request, body, view_and_server).await;
@@ -70,11 +70,11 @@ async fn dispatch(
     let mut resource_path = match route::parse(path, view.as_ref())? {
         Route::ResourcePath(resource_path) => resource_path,
         Route::Group(group) => {
-            context.check_path(&identity, request, path).await?;
+            context.authorize_path(&identity, request, path).await?;
             return discovery::group(&context, request.method(), view, group, None).await;
         }
         Route::Version(group, version) => {
-            context.check_path(&identity, request, path).await?;
+            context.authorize_path(&identity, request, path).await?;
             let (method, version) = (request.method(), Some(version));
             return discovery::group(&context, method, view, group, version).await;
         }
@@ -89,7 +89,7 @@ async fn dispatch(
         convert_watch_path(request, &mut resource_path, &mut query)?;
     }
     let verb = Verb::of(request.method(), &resource_path, &query)?;
-    let label = Label {
+    let label = RequestLabels {
         verb: verb.label(request.method()),
         resource: match &resource_path.kind {
             AnyKind::BuiltIn(kind) => kind.plural,
@@ -97,8 +97,8 @@ async fn dispatch(
         },
     };
     request.extensions_mut().insert(label);
-    verb.check(&resource_path)?;
-    let access = rights::access(verb, &resource_path, query.text("fieldSelector"));
+    verb.check_supported(&resource_path)?;
+    let access = rights::required_access(verb, &resource_path, query.text("fieldSelector"));
     let flow = context
         .authorize_and_take_seat(&identity, request, &access)
         .await?;
@@ -108,13 +108,13 @@ async fn dispatch(
         path: resource_path,
         query,
         headers: request.headers().clone(),
-        from: request
+        client_ip: request
             .peer_addr()
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
         identity,
         flow,
         label,
-        limit: request.extensions().get().cloned().unwrap_or_default(),
+        write_timeout: request.extensions().get().cloned().unwrap_or_default(),
         upgrade: request.extensions().get().cloned().unwrap_or_default(),
     };
     respond_while_allowed(call, verb, request, body).await
@@ -143,14 +143,15 @@ fn convert_watch_path(
 /// Service of that server.
 fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
     route::check_length(path)?;
-    let found = view.and_then(|view| Some((view.clone(), Extension::at(view, path)?)));
+    let found = view.and_then(|view| Some((view.clone(), Extension::for_path(view, path)?)));
     Ok(found)
 }
 
-/// Parses a custom resource's schema on another thread, unless it is already cached.
+/// Parses a custom resource's schema on another thread, unless the schema is already cached. Fails if the schemas in
+/// use take too much memory.
 async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     if let AnyKind::Custom(resource) = kind
-        && !resource.is_ready()
+        && !resource.is_schema_loaded()
     {
         let resource = resource.clone();
         let load = move || resource.load_schema();
@@ -185,7 +186,8 @@ async fn respond_while_allowed(
     }
     let (permission_lost, upgrade) = (rights::permission_loss(&call, verb), call.upgrade.clone());
     let response = respond(call, verb, request, body).await?;
-    Ok(match upgrade.end_with(permission_lost) {
+    // An upgraded connection takes the future and closes itself. Otherwise the response body polls the future.
+    Ok(match upgrade.close_when(permission_lost) {
         None => response,
         Some(permission_lost) => response.map_body(|_, body| {
             WhileAllowed {
@@ -206,7 +208,7 @@ async fn respond(
     if matches!(&call.path.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
         return match call.path.kind.row().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
-            "componentstatuses" => old_kinds::components(&call).await,
+            "componentstatuses" => old_kinds::component_statuses(&call).await,
             _ => reviews::review(&call, &body).await,
         };
     }
@@ -224,7 +226,7 @@ async fn respond(
         },
         Verb::List => list::list(&call).await,
         Verb::Watch => watch::watch(call).await,
-        write => write::write(call, write, body).await,
+        write_verb => write::write(call, write_verb, body).await,
     }
 }
 
@@ -234,7 +236,7 @@ async fn forward_to_pod(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let original = request.extensions().get::<OriginalUri>().cloned();
-    let uri = original.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
+    let original_uri = request.extensions().get::<OriginalUri>().cloned();
+    let uri = original_uri.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
     proxy::forward(call, request.method(), &uri, body).await
 }

@@ -18,7 +18,7 @@ use crate::resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
 
 /// Answers the POST of a review. The response is the posted object, with the result in its `status`.
 pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
-    accept::json(call.accept())?;
+    accept::require_json(call.accept())?;
     // Holds the decoded body's share of the memory budget until this function returns.
     let mut memory_reservation = None;
     let mut review = body::object(call, body, &mut memory_reservation)
@@ -29,7 +29,8 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     review["kind"] = kind.kind.into();
     review["metadata"]["creationTimestamp"] = Value::Null;
     let user = &call.identity.user;
-    // A policy that is held across an `await` would be copied as a whole if a role changes meanwhile.
+    // Each arm below fetches the RBAC policy itself, and does not hold it across an `await`. If a role changed while
+    // the policy is held, the whole policy would be copied.
     let context = &call.context;
     let spec = &review["spec"];
     review["status"] = match kind.kind {
@@ -41,7 +42,7 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
                 return Err(Status::bad_request("no namespace on request"));
             }
             let policy = context.policy().await?;
-            rules(&policy, user, namespace)
+            review_rules(&policy, user, namespace)
         }
         "SelfSubjectAccessReview" => {
             let spec: SelfSubjectAccessReviewSpec = parse_spec(spec)?;
@@ -61,7 +62,7 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(call.context.answers.keep(review.to_string())?))
+        .body(call.context.budget.hold_text(review.to_string())?))
 }
 
 fn parse_spec<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
@@ -107,12 +108,12 @@ fn review_access(
     policy: &Policy,
     user: &User,
     resource: Option<&ResourceAttributes>,
-    path: Option<&NonResourceAttributes>,
+    non_resource: Option<&NonResourceAttributes>,
 ) -> Result<Value, Status> {
     fn or_empty(text: Option<&String>) -> &str {
         text.map(String::as_str).unwrap_or_default()
     }
-    let access = match (resource, path) {
+    let access = match (resource, non_resource) {
         (Some(attributes), None) => Access {
             verb: or_empty(attributes.verb.as_ref()),
             target: Target::Resource {
@@ -136,15 +137,15 @@ fn review_access(
         let reason = format!("members of {MASTERS} may do everything");
         return Ok(json!({"allowed": true, "reason": reason}));
     }
-    Ok(match policy.grant(user, &access) {
+    Ok(match policy.find_grant(user, &access) {
         Some(grant) => json!({"allowed": true, "reason": grant.reason()}),
         None => json!({"allowed": false}),
     })
 }
 
-/// The rules that apply to a user in a namespace. The answer is marked `incomplete` if the rules have more than
-/// [`VALUES_MAX`] strings, because it is built on the thread that Raft uses.
-fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
+/// The rules that apply to a user in a namespace. The result is built on the thread that also runs Raft, so its size is
+/// limited. If the rules have more than [`VALUES_MAX`] strings, the result is cut and marked `incomplete`.
+fn review_rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let everything = Rule::everything();
     let mut rules: Vec<&Rule> = if user.is_master() {
         everything.iter().collect()
@@ -152,12 +153,12 @@ fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
         let grants = policy.grants(user, namespace);
         grants.map(|grant| grant.rule).collect()
     };
-    let (count, mut strings) = (rules.len(), 0);
+    let (total_rules, mut string_count) = (rules.len(), 0);
     rules.retain(|rule| {
-        strings += rule.strings().count();
-        strings <= VALUES_MAX
+        string_count += rule.strings().count();
+        string_count <= VALUES_MAX
     });
-    let is_incomplete = rules.len() < count;
+    let is_incomplete = rules.len() < total_rules;
     // Several bindings may grant the same rule.
     rules.sort();
     rules.dedup();
@@ -182,10 +183,11 @@ mod tests {
             &format!("rolebindings.{GROUP}/shop/a"),
             Some(binding.as_bytes()),
         );
+        // Each rule has 1,002 strings, and `VALUES_MAX` is 50,000.
         for (count, is_incomplete) in [(49, false), (50, true)] {
             let role = json!({"rules": vec![rule.clone(); count]}).to_string();
             policy.update(&format!("roles.{GROUP}/shop/a"), Some(role.as_bytes()));
-            let status = rules(&policy, &User::new("eve", &[]), "shop");
+            let status = review_rules(&policy, &User::new("eve", &[]), "shop");
             assert_eq!(status["incomplete"], is_incomplete);
         }
     }

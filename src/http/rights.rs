@@ -39,15 +39,15 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(4);
 impl Context {
     /// The newest policy that this node knows.
     pub(super) async fn policy(&self) -> Result<Rc<Policy>, Status> {
-        let view = match (self.state.newest)() {
+        let view = match (self.state.newest_view)() {
             Some(view) => view,
             None => self.view(Consistency::AtLeast(0)).await?,
         };
-        Ok(self.rights.update_to(view))
+        Ok(self.policy_cache.update_to(view))
     }
 
     /// Fails with 403 unless the client has the permission `access`.
-    pub(super) async fn check(
+    pub(super) async fn authorize(
         &self,
         identity: &Identity,
         access: &Access<'_>,
@@ -62,8 +62,8 @@ impl Context {
         Err(policy.refusal(&identity.user, access))
     }
 
-    /// Whether the client still has the permission `access`, and the client's identity is still valid. `bindings`
-    /// keeps, for each permission that is needed, the binding that granted it at the previous check.
+    /// Whether the client still has the permission `access`, and the client's identity is still valid. `bindings` is a
+    /// cache: for each needed permission, it holds the RBAC binding that granted the permission at the previous check.
     async fn is_still_allowed(
         &self,
         identity: &Identity,
@@ -75,32 +75,32 @@ impl Context {
         };
         if let Some(claims) = &identity.claims
             && claims
-                .check_bound(&view, &self.bound_metadata, self.wall())
+                .check_bound_objects(&view, &self.bound_metadata, self.wall())
                 .is_err()
         {
             return false;
         }
         let user = &identity.user;
         let sender = identity.sender.as_deref().unwrap_or(user);
-        let mut needed = vec![(user, *access)];
+        let mut needed_permissions = vec![(user, *access)];
         if identity.sender.is_some() && !sender.is_master() {
             let permissions = identity::impersonation_permissions(user).into_iter();
-            needed.extend(permissions.map(|permission| (sender, permission)));
+            needed_permissions.extend(permissions.map(|permission| (sender, permission)));
         }
-        bindings.resize(needed.len(), None);
-        let mut policy = self.rights.update_to(view);
-        for (index, (user, access)) in needed.iter().enumerate() {
+        bindings.resize(needed_permissions.len(), None);
+        let mut policy = self.policy_cache.update_to(view);
+        for (index, (user, access)) in needed_permissions.iter().enumerate() {
             if index > 0 {
-                // Each check may read many roles, so other tasks get a turn. A policy that is held meanwhile would
-                // be copied if a role changes.
+                // Each check may read many roles, so yield to other tasks. Drop the policy first: if a role changed
+                // while the policy is held, the whole policy would be copied.
                 drop(policy);
                 tokio::task::yield_now().await;
-                let Ok(newest) = self.policy().await else {
+                let Ok(newest_policy) = self.policy().await else {
                     return false;
                 };
-                policy = newest;
+                policy = newest_policy;
             }
-            if !policy.allows_again(user, access, &mut bindings[index]) {
+            if !policy.allows_cached(user, access, &mut bindings[index]) {
                 return false;
             }
         }
@@ -115,16 +115,16 @@ impl Context {
         request: &HttpRequest,
         access: &Access<'_>,
     ) -> Result<Flow, Status> {
-        self.check(identity, access).await?;
-        self.rights
-            .flows
-            .enter(request, &identity.user, access)
+        self.authorize(identity, access).await?;
+        self.policy_cache
+            .flow_control
+            .admit(request, &identity.user, access)
             .await
     }
 
     /// Like [`Self::authorize_and_take_seat`], for a non-resource path. The seat is released at once, because some of
     /// these requests wait for extension API servers.
-    pub(super) async fn check_path(
+    pub(super) async fn authorize_path(
         &self,
         identity: &Identity,
         request: &HttpRequest,
@@ -146,7 +146,7 @@ pub(super) async fn admit(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse<BoxBody>, Error> {
-    let is_trusted = context.state.signer.keys().is_none() || has_certificate(&request);
+    let may_stay_connected = context.state.signer.keys().is_none() || has_certificate(&request);
     let (mut response, is_unauthenticated) = match identify(&context, &request).await {
         Ok(identity) => {
             let is_unauthenticated = identity == Identity::anonymous();
@@ -158,7 +158,7 @@ pub(super) async fn admit(
             status.code == 401,
         ),
     };
-    if is_unauthenticated && !is_trusted {
+    if is_unauthenticated && !may_stay_connected {
         // Close the connection. Otherwise an unauthenticated client could pipeline thousands of requests, which would
         // delay other clients.
         let close = HeaderValue::from_static("close");
@@ -174,6 +174,7 @@ fn has_certificate(request: &ServiceRequest) -> bool {
     certificate.is_some_and(|certificate| certificate.problem.is_none())
 }
 
+/// Authenticates a request and applies its impersonation headers. Also authorizes a request for a non-resource path.
 async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identity, Status> {
     let path = request.path();
     if PUBLIC_PATHS.contains(&path) {
@@ -182,9 +183,9 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     let mut identity = Identity::authenticate(context, request).await?;
     if let Some(user) = identity::impersonated_user(request.headers())? {
         for access in identity::impersonation_permissions(&user) {
-            context.check(&identity, &access).await?;
+            context.authorize(&identity, &access).await?;
             if !identity.user.is_master() {
-                // A request may have dozens of these headers, and each check may read many roles.
+                // A request may have dozens of impersonation headers, and each check may read many roles.
                 tokio::task::yield_now().await;
             }
         }
@@ -193,7 +194,7 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     }
     if !path.starts_with("/api/") && !path.starts_with("/apis/") {
         context
-            .check_path(&identity, request.request(), path)
+            .authorize_path(&identity, request.request(), path)
             .await?;
     }
     Ok(identity)
@@ -208,7 +209,7 @@ pub(super) fn permission_loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static
     );
     let field_selector = call.query.text("fieldSelector").to_owned();
     Box::pin(async move {
-        let access = access(verb, &path, &field_selector);
+        let access = required_access(verb, &path, &field_selector);
         until_permission_lost(&context, &identity, &access).await;
     })
 }
@@ -258,14 +259,14 @@ impl MessageBody for WhileAllowed {
 }
 
 /// Returns the permission that a resource request needs, in the terms of RBAC rules.
-pub(super) fn access<'a>(
+pub(super) fn required_access<'a>(
     verb: Verb,
     path: &'a ResourcePath,
     field_selector: &'a str,
 ) -> Access<'a> {
     let subresource = path.subresource.as_deref().unwrap_or_default();
     let verb = match (verb, subresource) {
-        // With WebSocket these requests are GETs, but the right to read must not be enough to run commands.
+        // With WebSocket these requests are GETs, but the permission to read must not be enough to run commands.
         (_, "exec" | "attach" | "portforward") => Verb::Create,
         (verb, _) => verb,
     };

@@ -25,7 +25,7 @@ pub(super) struct ResourcePath {
     pub(super) namespace: Option<String>,
     /// The object's name; `None` for the collection.
     pub(super) name: Option<String>,
-    /// `status`, `scale`, …
+    /// The subresource, such as `status` or `scale`.
     pub(super) subresource: Option<String>,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct ResourcePath {
 pub(super) enum Route<'a> {
     /// `/apis/<group>`.
     Group(&'a str),
-    /// `/api/v1`, `/apis/<group>/<version>`.
+    /// `/api/v1` or `/apis/<group>/<version>`. Holds the group and the version.
     Version(&'a str, &'a str),
     /// The resource usage of nodes or pods (`metrics.k8s.io`).
     Usage(UsageTarget),
@@ -92,16 +92,17 @@ pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>,
             route.ok_or_else(|| Status::unknown_resource(path))
         }
         ["api", version, ref rest @ ..] => {
-            resource_path("", version, rest, None).map(Route::ResourcePath)
+            parse_resource_path("", version, rest, None).map(Route::ResourcePath)
         }
         ["apis", group, version, ref rest @ ..] => {
-            resource_path(group, version, rest, view).map(Route::ResourcePath)
+            parse_resource_path(group, version, rest, view).map(Route::ResourcePath)
         }
         _ => Err(Status::unknown_resource(path)),
     }
 }
 
-fn resource_path(
+/// Parses `rest`, the segments that follow the group and the version.
+fn parse_resource_path(
     group: &str,
     version: &str,
     rest: &[&str],
@@ -121,8 +122,9 @@ fn resource_path(
         // The segments after `proxy` are the path that is requested from the server in the pod.
         [plural, name, "proxy", ..] => (plural, Some(name), Some("proxy")),
         [plural, ref extra_segments @ ..] => {
-            let part = extra_segments[1..].join("/");
-            return Err(Status::not_served(group, plural, Some(&part)));
+            // The first extra segment is the object's name.
+            let subresource = extra_segments[1..].join("/");
+            return Err(Status::not_served(group, plural, Some(&subresource)));
         }
         [] => return Err(Status::unknown_resource(&format!("{group}/{version}"))),
     };
@@ -167,7 +169,11 @@ mod tests {
             resource_path.subresource,
         ];
         let parts = parts.map(|part| part.unwrap_or_else(|| "-".to_owned()));
-        format!("{} {}", resource_path.kind.row().prefix(), parts.join(" "))
+        format!(
+            "{} {}",
+            resource_path.kind.row().qualified_plural(),
+            parts.join(" ")
+        )
     }
 
     #[test]

@@ -14,16 +14,17 @@ use crate::store::{Record, View};
 /// The longest name of any object, in bytes. A longer name in a selector cannot match, so it is not turned into a key.
 /// Otherwise thousands of watches could each store a huge key and compare it with every change.
 const NAME_BYTES_MAX: usize = 253;
-/// How many records are checked before other tasks run.
+/// The maximum number of records in a batch. Records are read in batches, so that other tasks can run in between.
 const BATCH_RECORDS: usize = 256;
-/// How many bytes are decoded before other tasks run. This takes about 1 ms. A single record may exceed the limit.
+/// The maximum number of bytes that are decoded in a batch. Decoding them takes about 1 ms. The last record of a batch
+/// may exceed the limit.
 const BATCH_BYTES: usize = 128 << 10;
 
 /// The selected part of a collection.
 pub(super) struct Selection {
-    /// The prefix of the keys.
+    /// The key prefix of the whole collection.
     pub(super) prefix: String,
-    /// The only possible key, if the selector names an object.
+    /// The key of the only object that can match, if the field selector requires a name.
     single_key: Option<String>,
     kind: AnyKind,
     /// `None` if the key is enough to decide whether a record is selected.
@@ -37,9 +38,9 @@ impl Selection {
         let kind = path.kind.row();
         let selector = Selector::parse(&kind, query.text("labelSelector"), field_selector)?;
         let namespace = path.namespace.as_deref();
-        let is_name_unique = !kind.namespaced || namespace.is_some();
+        let name_identifies_object = !kind.namespaced || namespace.is_some();
         let single_key = required_name(field_selector)
-            .filter(|_| is_name_unique)
+            .filter(|_| name_identifies_object)
             .map(|name| kind.key(namespace, name));
         let is_key_enough = single_key.is_some()
             && !field_selector.contains(',')
@@ -54,8 +55,8 @@ impl Selection {
 
     /// Refuses a selector that is too long for a watch. A watch stores its selector and applies it to every change.
     pub(super) fn check_watch_limits(&self) -> Result<(), Status> {
-        let values = self.selector.as_ref().map_or(0, Selector::values);
-        if values > SELECTOR_VALUES_MAX {
+        let value_count = self.selector.as_ref().map_or(0, Selector::value_count);
+        if value_count > SELECTOR_VALUES_MAX {
             return Err(Status::bad_request(format!(
                 "labelSelector, fieldSelector: Too many: the selectors of a watch may have at most {SELECTOR_VALUES_MAX} values"
             )));
@@ -68,17 +69,17 @@ impl Selection {
         &self.kind
     }
 
-    /// The prefix of the keys to read.
-    pub(super) fn range(&self) -> &str {
+    /// The prefix of the keys to read: the key of the named object, or else the prefix of the collection.
+    pub(super) fn scan_prefix(&self) -> &str {
         self.single_key.as_deref().unwrap_or(&self.prefix)
     }
 
-    /// Whether all keys of the range are selected.
+    /// Whether all records of the collection are selected.
     pub(super) fn is_everything(&self) -> bool {
         self.single_key.is_none() && self.selector.is_none()
     }
 
-    /// Whether values must be decoded to select them.
+    /// Whether [`Self::matches`] must decode a record's value.
     pub(super) fn needs_decoding(&self) -> bool {
         self.selector.is_some()
     }
@@ -92,13 +93,13 @@ impl Selection {
         should_count_bytes: bool,
     ) -> (usize, usize) {
         let (mut records, mut bytes) = (0, 0);
-        for (_, record) in view.range_from(self.range(), start) {
+        for (_, record) in view.range_from(self.scan_prefix(), start) {
             if records == BATCH_RECORDS || bytes >= BATCH_BYTES {
                 break;
             }
             records += 1;
             bytes += if should_count_bytes {
-                self.kind.read_bytes(record.value.len())
+                self.kind.decode_work_bytes(record.value.len())
             } else {
                 0
             };
@@ -126,13 +127,14 @@ impl Selection {
     }
 }
 
-/// The name that a field selector requires.
+/// Returns the name from a field selector's term `metadata.name=<name>`, if an object can have that name.
 pub(super) fn required_name(field_selector: &str) -> Option<&str> {
     field_selector.split(',').find_map(|term| {
         let name = term.trim().strip_prefix("metadata.name=")?;
         let name = name.strip_prefix('=').unwrap_or(name);
-        let may_exist = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(['\\', '/']);
-        may_exist.then_some(name)
+        let is_possible_name =
+            (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(['\\', '/']);
+        is_possible_name.then_some(name)
     })
 }
 

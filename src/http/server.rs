@@ -22,7 +22,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
 use super::adapter::{self, Application};
-use super::app::application;
+use super::app::app_with_context;
 use super::budget::Heads;
 use super::connection::Connection;
 use super::connections::{ConnectionSlot, Connections};
@@ -34,22 +34,24 @@ use crate::env::crowd::{ConnectionGuard, ConnectionLimiter};
 use crate::env::network::{BoxStream, Listener, Remote};
 use crate::env::timers;
 use crate::env::turns::{Turn, Turns};
-use crate::env::workers::contain_future;
+use crate::env::workers::catch_panic_async;
 use crate::resource::limits::HEAD_BYTES_MAX;
 
-/// The maximum number of open connections. [`connections_max`] lowers it if the process may open only a few files. Each
-/// watch needs a connection, and the design allows for 1,000 watches. A connection takes about 20 KB.
+/// The maximum number of open connections. [`connections_max`] returns a lower limit if the process may open only a few
+/// files. Each watch needs a connection, and the design allows for 1,000 watches. A connection takes about 20 KB.
 const CONNECTIONS_MAX: usize = 4_096;
-/// The maximum number of unauthenticated connections. A connection is unauthenticated if it has no certificate of this
-/// cluster and no successful request yet. With a large certificate and an incomplete TLS message, it can take 120 KB.
+/// The maximum number of unauthenticated connections. A connection is unauthenticated if its client has shown no
+/// certificate of this cluster and has made no successful request yet. Such a connection can take 120 KB, if the client
+/// sends a large certificate and an incomplete TLS message.
 const UNAUTHENTICATED_MAX: usize = 1_024;
-/// Timeout for the next request's head after an answer. Go's clients close idle connections after 90 s, and the server
-/// must not close them first.
+/// How long the server waits for the next request's headers after a response. Go's clients close idle connections after
+/// 90 s, and the server must not close them first.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Delay after a failed accept (too many open files), to avoid a busy loop.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The interval of the cleanup. It drops expired views, and also views and responses that hold too much memory.
-const EXPIRE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of the cleanup. The cleanup drops the views (snapshots of the store) that have expired. It also drops
+/// views and responses that hold too much memory.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns how many connections to serve if the process may open `open_files` files. The API gets at most half of the
 /// files, because connections to peers, pods and the container engine need files too.
@@ -68,16 +70,16 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
 pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let connections = Connections::new(state.connections_max);
-    let unauthenticated = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
+    let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
     let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
-    let factory = map_config(application(context.clone()), |()| AppConfig::default());
+    let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
     let Ok(application) = factory.new_service(()).await else {
         unreachable!("the application has no part that can fail to start");
     };
-    let (application, heads) = (Rc::new(application), Heads::default());
+    let (application, head_budget) = (Rc::new(application), Heads::default());
     let mut tasks = JoinSet::new();
-    let mut expiry_timer = pin!(timers::sleep(EXPIRE_INTERVAL));
+    let mut cleanup_timer = pin!(timers::sleep(CLEANUP_INTERVAL));
     loop {
         tokio::select! {
             biased;
@@ -88,14 +90,14 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
             }
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
-                    let (slot, abort_registration) = connections.enter(peer.address.ip());
+                    let (slot, abort_registration) = connections.add(peer.address.ip());
                     let (application, turn) = (application.clone(), turns.enter());
                     let address = peer.address;
-                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated.enter(address.ip(), abort_registration.handle()));
-                    let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), heads.clone(), turn);
+                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.enter(address.ip(), abort_registration.handle()));
+                    let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
                     tasks.spawn_local(async move {
                         if Abortable::new(connection_future, abort_registration).await.is_err() {
-                            // The reason was logged in `connections.rs`.
+                            // `connections.rs` has already logged why the connection was aborted.
                             tracing::debug!(%address, "this node closed the connection");
                         }
                     });
@@ -105,19 +107,19 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
-            () = &mut expiry_timer => {
-                expiry_timer.set(timers::sleep(EXPIRE_INTERVAL));
-                if context.rights.has_view()
-                    || !context.views.is_empty()
+            () = &mut cleanup_timer => {
+                cleanup_timer.set(timers::sleep(CLEANUP_INTERVAL));
+                if context.policy_cache.has_view()
+                    || !context.list_views.is_empty()
                     || connections.is_any_stalled()
                 {
                     let (context, connections) = (context.clone(), connections.clone());
                     tasks.spawn_local(async move {
                         // An error means that the node is stopping, or that it is no longer a member.
-                        let newest = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
-                        context.views.expire(&newest, context.now());
-                        connections.close_outdated(&newest);
-                        context.rights.update_to(newest);
+                        let newest_view = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
+                        context.list_views.expire(&newest_view, context.now());
+                        connections.close_outdated(&newest_view);
+                        context.policy_cache.update_to(newest_view);
                     });
                 }
             }
@@ -132,35 +134,35 @@ fn needs_token(context: &Context, peer: &Remote) -> bool {
         && certificate.is_none_or(|certificate| certificate.problem.is_some())
 }
 
-/// Whether a response proves that the client is authenticated. An unauthenticated client gets an error, or its
-/// connection is closed (`rights.rs`).
+/// Whether a response proves that the client is authenticated. An unauthenticated client gets either an error or, for a
+/// public path, a response with `Connection: close` (see `rights.rs`).
 fn proves_authentication<B>(response: &Response<B>) -> bool {
     let connection = response.headers().get(header::CONNECTION);
     response.status().as_u16() < 300 && connection.is_none_or(|connection| connection != "close")
 }
 
-/// Answers the requests of one connection, one after the other. `unauthenticated_slot` is held until
-/// a request succeeds.
+/// Answers the requests of one connection, one after the other. `unauthenticated_slot` is held until a request
+/// succeeds. `turn` pauses the connection whenever all clients together have used up their share of the thread's time.
 async fn serve_requests(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
     (slot, unauthenticated_slot): (ConnectionSlot, Option<ConnectionGuard>),
-    heads: Heads,
+    head_budget: Heads,
     turn: Turn,
 ) {
     let (activity, address) = (slot.activity(), peer.address);
-    let stream = Connection::new(stream, activity.clone(), heads.begin());
-    let (limit, upgrade) = (stream.limit(), Upgrade::default());
+    let stream = Connection::new(stream, activity.clone(), head_budget.begin());
+    let (write_timeout, upgrade) = (stream.write_timeout(), Upgrade::default());
     let unauthenticated_slot = Cell::new(unauthenticated_slot);
     let service = service_fn(|request| {
         let in_progress = activity.begin();
         let (application, activity, peer, unauthenticated_slot) =
             (&application, &activity, &peer, &unauthenticated_slot);
-        let shared = (limit.clone(), upgrade.clone());
+        let handles = (write_timeout.clone(), upgrade.clone());
         async move {
             activity.yield_between_requests().await;
-            let answer = adapter::answer(&**application, request, peer, shared, in_progress).await;
+            let answer = adapter::answer(&**application, request, peer, handles, in_progress).await;
             if proves_authentication(&answer) {
                 unauthenticated_slot.set(None);
             }
@@ -190,7 +192,7 @@ async fn serve_requests(
         activity.on_polled();
         connection.as_mut().poll(cx)
     });
-    match contain_future(turn.take(tracked_connection)).await {
+    match catch_panic_async(turn.take(tracked_connection)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),
         Err(panicked) => tracing::error!(%address, error = %panicked, "connection ended"),

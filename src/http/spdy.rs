@@ -8,29 +8,32 @@ use std::io;
 use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use flate2::{Decompress, FlushDecompress, Status as Progress};
+use flate2::{Decompress, FlushDecompress, Status as ZlibStatus};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The longest piece of data, in bytes.
+/// A long data frame is returned in pieces of at most this many bytes.
 const PIECE_BYTES_MAX: usize = 16 << 10;
 /// The longest control frame, in bytes. This is plenty: kubectl opens a stream with only three short headers.
 const CONTROL_BYTES_MAX: usize = 16 << 10;
-/// The maximum size of a frame's headers after decompression, in bytes. kubectl sends less than 100 bytes. A frame of a
-/// hundred bytes could otherwise hold thousands of headers.
+/// The maximum size of a frame's headers after decompression, in bytes. kubectl sends less than 100 bytes. Without this
+/// limit, a compressed frame of a hundred bytes could hold thousands of headers.
 const HEADERS_BYTES_MAX: usize = 4 << 10;
 
+/// The first two bytes of a control frame: the control bit and the version number 3.
 const VERSION: u16 = 0x8003;
+// The types of control frames.
 const SYN_STREAM: u16 = 1;
 const SYN_REPLY: u16 = 2;
 const RST_STREAM: u16 = 3;
 const PING: u16 = 6;
 const GOAWAY: u16 = 7;
+/// The flag that marks the last frame of a stream.
 const FIN: u8 = 1;
 /// The status of a RST_STREAM frame: `REFUSED_STREAM`.
 const REFUSED: u32 = 3;
 
 /// The first part of the zlib dictionary for headers (SPDY draft 3, 2.6.10.1). In the dictionary, each of these words
-/// has a length prefix. `DICTIONARY_TAIL` follows without a prefix.
+/// has a length prefix, and `_` stands for a space. `DICTIONARY_TAIL` follows without a prefix.
 const DICTIONARY_WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host if-match \
@@ -69,7 +72,7 @@ pub(super) enum Frame {
         stream: u32,
         bytes: Bytes,
         /// Whether this is the last data that the client sends on this stream.
-        ends: bool,
+        is_last: bool,
     },
     /// The client aborts a stream.
     Reset { stream: u32 },
@@ -83,28 +86,38 @@ fn invalid(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
+/// A data frame whose payload has not been read completely.
+#[derive(Clone, Copy)]
+struct UnfinishedData {
+    stream: u32,
+    remaining_bytes: usize,
+    /// Whether the frame has the flag [`FIN`].
+    has_fin: bool,
+}
+
 /// Reads a client's frames.
 pub(super) struct Reader<R> {
-    stream: R,
+    connection: R,
     buffer: BytesMut,
-    /// The data frame that is being read: its stream, its remaining length, and whether it is the stream's last frame.
-    data: Option<(u32, usize, bool)>,
-    headers: Decompress,
+    unfinished_data: Option<UnfinishedData>,
+    decompressor: Decompress,
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(super) fn new(stream: R) -> Self {
+    pub(super) fn new(connection: R) -> Self {
+        let has_zlib_header = true;
         Self {
-            stream,
+            connection,
             buffer: BytesMut::new(),
-            data: None,
-            headers: Decompress::new(true),
+            unfinished_data: None,
+            decompressor: Decompress::new(has_zlib_header),
         }
     }
 
-    /// The next frame; `None` if the client has left. Cancel-safe.
+    /// The next frame; `None` if the client has closed the connection. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Frame>> {
-        // One read may bring hundreds of frames. tokio counts only reads when it decides that other tasks must run.
+        // tokio makes a task yield after a number of reads, but one read may bring hundreds of frames. So count each
+        // frame like a read.
         tokio::task::coop::consume_budget().await;
         loop {
             match self.parse_frame()? {
@@ -113,7 +126,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 None => {}
             }
             self.buffer.reserve(PIECE_BYTES_MAX);
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+            if self.connection.read_buf(&mut self.buffer).await? == 0 {
                 return Ok(None);
             }
         }
@@ -122,21 +135,20 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// Takes the next frame from the buffer. Returns `None` if more bytes are needed.
     fn parse_frame(&mut self) -> io::Result<Option<Frame>> {
         loop {
-            if let Some((stream, remaining, is_last)) = self.data {
+            if let Some(data) = self.unfinished_data {
+                let remaining = data.remaining_bytes;
                 let available = remaining.min(self.buffer.len()).min(PIECE_BYTES_MAX);
                 if available == 0 && remaining > 0 {
                     return Ok(None);
                 }
-                self.data =
-                    (available < remaining).then_some((stream, remaining - available, is_last));
-                let (bytes, ends) = (
-                    self.buffer.split_to(available).freeze(),
-                    is_last && available == remaining,
-                );
+                self.unfinished_data = (available < remaining).then_some(UnfinishedData {
+                    remaining_bytes: remaining - available,
+                    ..data
+                });
                 return Ok(Some(Frame::Data {
-                    stream,
-                    bytes,
-                    ends,
+                    stream: data.stream,
+                    bytes: self.buffer.split_to(available).freeze(),
+                    is_last: data.has_fin && available == remaining,
                 }));
             }
             let Some(mut head) = self.buffer.get(..8) else {
@@ -144,9 +156,15 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             };
             let (first_word, flags) = (head.get_u32(), head.get_u8());
             let length = head.get_uint(3) as usize;
+            // A data frame begins with a zero bit and the stream's ID. A control frame begins with `VERSION` and its
+            // type.
             if first_word >> 31 == 0 {
                 self.buffer.advance(8);
-                self.data = Some((first_word, length, flags & FIN != 0));
+                self.unfinished_data = Some(UnfinishedData {
+                    stream: first_word,
+                    remaining_bytes: length,
+                    has_fin: flags & FIN != 0,
+                });
                 continue;
             }
             if length > CONTROL_BYTES_MAX || (first_word >> 16) as u16 != VERSION {
@@ -172,7 +190,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Ok(match kind {
             SYN_STREAM => {
                 let stream = payload.get_u32();
-                payload.advance(6);
+                payload.advance(6); // skip the associated stream's ID, the priority and the slot
                 let headers = self.read_headers(&payload)?;
                 Some(Frame::Open { stream, headers })
             }
@@ -189,16 +207,16 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// Decompresses a frame's headers. The headers of all frames form one zlib stream, which each frame continues.
     fn read_headers(&mut self, compressed: &[u8]) -> io::Result<BTreeMap<String, String>> {
         let mut uncompressed = Vec::with_capacity(HEADERS_BYTES_MAX);
-        let offset_before = self.headers.total_in();
+        let offset_before = self.decompressor.total_in();
         loop {
-            let rest = &compressed[(self.headers.total_in() - offset_before) as usize..];
-            let progress =
-                self.headers
+            let rest = &compressed[(self.decompressor.total_in() - offset_before) as usize..];
+            let status =
+                self.decompressor
                     .decompress_vec(rest, &mut uncompressed, FlushDecompress::Sync);
-            match progress {
-                Ok(Progress::Ok | Progress::BufError | Progress::StreamEnd) => break,
+            match status {
+                Ok(ZlibStatus::Ok | ZlibStatus::BufError | ZlibStatus::StreamEnd) => break,
                 Err(error) if error.needs_dictionary().is_some() => {
-                    let result = self.headers.set_dictionary(&DICTIONARY);
+                    let result = self.decompressor.set_dictionary(&DICTIONARY);
                     result.map_err(io::Error::other)?;
                 }
                 Err(error) => return Err(invalid(error.to_string())),
@@ -226,15 +244,15 @@ fn read_string(bytes: &mut Bytes) -> io::Result<String> {
 
 /// Writes frames to a client.
 pub(super) struct Writer<W> {
-    stream: W,
-    has_replied: bool,
+    connection: W,
+    has_sent_zlib_header: bool,
 }
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    pub(super) fn new(stream: W) -> Self {
+    pub(super) fn new(connection: W) -> Self {
         Self {
-            stream,
-            has_replied: false,
+            connection,
+            has_sent_zlib_header: false,
         }
     }
 
@@ -244,15 +262,15 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         frame.put_u16(kind);
         frame.put_u32(payload.len() as u32);
         frame.put_slice(payload);
-        self.stream.write_all(&frame).await?;
-        self.stream.flush().await
+        self.connection.write_all(&frame).await?;
+        self.connection.flush().await
     }
 
     /// Accepts a stream.
     pub(super) async fn reply(&mut self, stream: u32) -> io::Result<()> {
         let mut payload = stream.to_be_bytes().to_vec();
-        if !std::mem::replace(&mut self.has_replied, true) {
-            payload.extend([0x78, 0x01]); // a zlib stream begins (RFC 1950)
+        if !std::mem::replace(&mut self.has_sent_zlib_header, true) {
+            payload.extend([0x78, 0x01]); // the header of a zlib stream (RFC 1950)
         }
         // Two uncompressed deflate blocks (RFC 1951, 3.2.4). The first holds a header count of 0. The second is empty,
         // and flushes the zlib stream.
@@ -272,15 +290,20 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.send_control(PING, &id.to_be_bytes()).await
     }
 
-    /// Sends data on a stream. `ends` marks the last data of the stream.
-    pub(super) async fn data(&mut self, stream: u32, bytes: &[u8], ends: bool) -> io::Result<()> {
+    /// Sends data on a stream. `is_last` marks the last data of the stream.
+    pub(super) async fn send_data(
+        &mut self,
+        stream: u32,
+        bytes: &[u8],
+        is_last: bool,
+    ) -> io::Result<()> {
         let mut frame = BytesMut::with_capacity(8 + bytes.len());
         frame.put_u32(stream);
-        frame.put_u8(u8::from(ends) * FIN);
+        frame.put_u8(u8::from(is_last) * FIN);
         frame.put_uint(bytes.len() as u64, 3);
         frame.put_slice(bytes);
-        self.stream.write_all(&frame).await?;
-        self.stream.flush().await
+        self.connection.write_all(&frame).await?;
+        self.connection.flush().await
     }
 }
 
@@ -315,6 +338,7 @@ mod tests {
     async fn streams_open_with_their_headers_and_carry_data() {
         let mut zlib = Compress::new(Compression::best(), true);
         zlib.set_dictionary(&DICTIONARY).unwrap();
+        // Open two streams. Then send "hi" on stream 3, the end of stream 3, a ping with the ID 9, and GOAWAY.
         let sent = [
             open_frame(&mut zlib, 1, &[("port", "80"), ("streamtype", "error")]),
             open_frame(&mut zlib, 3, &[("port", "80"), ("streamtype", "data")]),
@@ -343,11 +367,11 @@ mod tests {
             while let Some(Frame::Data {
                 stream: 3,
                 bytes,
-                ends,
+                is_last,
             }) = next().await
             {
                 data.extend(bytes);
-                if ends {
+                if is_last {
                     break;
                 }
             }
@@ -385,7 +409,7 @@ mod tests {
     #[actix::test]
     async fn long_headers_are_refused() {
         let mut zlib = Compress::new(Compression::best(), true);
-        let sent = open_frame(&mut zlib, 1, &[("a", "b"); 1_000]);
+        let sent = open_frame(&mut zlib, 1, &vec![("a", "b"); 1_000]);
         assert!(Reader::new(&sent[..]).next().await.is_err());
     }
 

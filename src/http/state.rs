@@ -7,34 +7,34 @@ use actix::Recipient;
 use super::login::Login;
 use crate::actors::api::admission::Admission;
 use crate::actors::protocol::messages::{
-    DescribeCluster, MeasureCluster, OpenLog, Read, Recover, Submit, Watch,
+    DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
 };
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::audit::AuditLog;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::store::View;
 
 /// What the API needs from its node.
 #[derive(Clone)]
 pub struct State {
-    /// Plans and commits writes.
+    /// Validates writes and commits them to the store.
     pub submit: Recipient<Submit>,
     /// Asks admission webhooks about writes.
     pub admission: Admission,
     /// Returns views (snapshots of the store). Before a view is returned, all changes up to its revision must have been
     /// sent to the subscriptions of [`State::watch`]. Bookmarks rely on this order: a bookmark tells the client that no
     /// earlier change will follow.
-    pub read: Recipient<Read>,
-    /// Returns this node's newest state without waiting for an actor. If it returns `None`, [`State::read`] is used.
-    pub newest: Rc<dyn Fn() -> Option<View>>,
+    pub get_view: Recipient<GetView>,
+    /// Returns this node's newest view without waiting for an actor. If it returns `None`, [`State::get_view`] is used.
+    pub newest_view: Rc<dyn Fn() -> Option<View>>,
     /// Opens subscriptions to changes.
     pub watch: Recipient<Watch>,
     /// Opens containers' logs.
     pub logs: Recipient<OpenLog>,
-    /// Connects clients to containers and ports.
+    /// Connects clients to containers and ports (`exec`, `attach` and `port-forward`).
     pub streams: Recipient<OpenStream>,
     /// Returns the cluster's status.
     pub cluster: Recipient<DescribeCluster>,
@@ -47,10 +47,10 @@ pub struct State {
     /// Reads the time.
     pub clock: Rc<dyn Clock>,
     /// Decodes and renders large objects on other threads.
-    pub workers: Workers,
+    pub workers: WorkerThreads,
     /// Randomises how long watches last.
     pub entropy: Entropy,
-    /// Whether this node can serve requests; the error says why not (`/readyz`).
+    /// Checks whether this node can serve requests, for `/readyz`. An error contains the reason why it cannot.
     pub readiness: Rc<dyn Fn() -> Result<(), String>>,
     /// Signs and checks tokens. If the signer has no keys, authentication is off and every client is an administrator.
     pub signer: Signer,

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::budget::{Answers, SMALL_TEXT_BYTES};
+use super::budget::{MemoryBudget, SMALL_TEXT_BYTES};
 use crate::resource::Status;
 use crate::resource::plan::codec;
 use crate::store::Revision;
@@ -19,12 +19,13 @@ pub(super) const CHUNK_BYTES: usize = 64 << 10;
 /// Stored values with at least this many bytes are shared. Copying a smaller value is cheaper than sending it as a
 /// separate piece.
 const SHARED_BYTES_MIN: usize = 32 << 10;
-/// The longest piece. It is longer than [`CHUNK_BYTES`], because the last value usually makes a text slightly longer
-/// than a chunk. Sending that remainder as a separate piece would cost another system call.
+/// The maximum length of a piece that is passed to the connection. A text grows until it reaches [`CHUNK_BYTES`], so
+/// its last value usually ends slightly beyond that length. Sending those extra bytes as a separate piece would cost
+/// another system call.
 const PIECE_BYTES_MAX: usize = CHUNK_BYTES + SHARED_BYTES_MIN;
 const _: () = assert!(
     PIECE_BYTES_MAX <= SMALL_TEXT_BYTES,
-    "a piece must be a small text, because the pieces of a list are not counted in the budget"
+    "a piece must fit in SMALL_TEXT_BYTES, so that the pieces of a list do not count against the memory limit"
 );
 
 /// A text that is being built.
@@ -34,11 +35,12 @@ pub(super) struct Text {
     /// The bytes that follow `parts`.
     buffer: Vec<u8>,
     /// The total length of `parts`.
-    bytes: usize,
+    parts_bytes: usize,
 }
 
 enum Part {
     Owned(Vec<u8>),
+    /// A slice of a value in the store.
     Shared(Bytes),
 }
 
@@ -51,9 +53,9 @@ impl Text {
         }
     }
 
-    /// Its length in bytes.
+    /// The text's length in bytes.
     pub(super) fn len(&self) -> usize {
-        self.bytes + self.buffer.len()
+        self.parts_bytes + self.buffer.len()
     }
 
     /// Appends some text.
@@ -72,20 +74,21 @@ impl Text {
         if value.len() < SHARED_BYTES_MIN {
             return codec::write_with_revision(&mut self.buffer, value, revision);
         }
+        // Copy the object's start, where the resourceVersion is inserted. Share the rest, from `offset` on.
         let offset = codec::write_start(&mut self.buffer, value, revision);
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.shrink_to_fit();
-        self.bytes += buffer.len() + value.len() - offset;
+        self.parts_bytes += buffer.len() + value.len() - offset;
         self.parts.push(Part::Owned(buffer));
         self.parts.push(Part::Shared(value.slice(offset..)));
     }
 
-    /// Completes the text. Fails if clients have too many texts that they have not read yet.
-    pub(super) fn finish(mut self, answers: &Answers) -> Result<Pieces, Status> {
+    /// Completes the text, and counts its memory in `answers`. Fails if unread responses already use too much memory.
+    pub(super) fn finish(mut self, budget: &MemoryBudget) -> Result<Pieces, Status> {
         let buffer = std::mem::take(&mut self.buffer);
         let parts = self.parts.into_iter().chain([Part::Owned(buffer)]);
         let pieces = parts.map(|part| match part {
-            Part::Owned(text) => answers.keep(text),
+            Part::Owned(text) => budget.hold_text(text),
             Part::Shared(value) => Ok(value),
         });
         let mut pieces = pieces.collect::<Result<VecDeque<Bytes>, _>>()?;
@@ -105,8 +108,8 @@ impl From<Bytes> for Pieces {
 }
 
 impl Pieces {
-    /// The whole text, if it is a single piece.
-    pub(super) fn single(&mut self) -> Option<Bytes> {
+    /// Removes and returns the whole text, if it is a single piece.
+    pub(super) fn take_if_single(&mut self) -> Option<Bytes> {
         let is_single = self.0.len() == 1 && self.len() <= PIECE_BYTES_MAX;
         is_single.then(|| self.0.pop_front()).flatten()
     }
@@ -120,7 +123,7 @@ impl Pieces {
 impl Iterator for Pieces {
     type Item = Bytes;
 
-    /// The next piece, of at most [`PIECE_BYTES_MAX`].
+    /// The next piece, of at most [`PIECE_BYTES_MAX`] bytes.
     fn next(&mut self) -> Option<Bytes> {
         match self.0.front_mut() {
             Some(first) if first.len() > PIECE_BYTES_MAX => Some(first.split_to(CHUNK_BYTES)),
@@ -147,14 +150,14 @@ mod tests {
             text.put_json(&json!(1));
             text.put(b"]");
             let length = text.len();
-            let pieces = text.finish(&Answers::default()).unwrap();
+            let pieces = text.finish(&MemoryBudget::default()).unwrap();
             assert_eq!(pieces.len(), length);
             let pieces: Vec<Bytes> = pieces.collect();
             assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES_MAX));
-            let stored = value.as_ptr_range();
-            let is_shared = |piece: &&Bytes| stored.contains(&piece.as_ptr());
-            let copied = pieces.iter().filter(|piece| !is_shared(piece));
-            assert!(copied.map(Bytes::len).sum::<usize>() < 300);
+            let stored_range = value.as_ptr_range();
+            let is_shared = |piece: &&Bytes| stored_range.contains(&piece.as_ptr());
+            let copied_pieces = pieces.iter().filter(|piece| !is_shared(piece));
+            assert!(copied_pieces.map(Bytes::len).sum::<usize>() < 300);
             assert_eq!(
                 pieces.iter().any(|piece| is_shared(&piece)),
                 should_be_shared

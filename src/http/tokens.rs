@@ -20,7 +20,7 @@ use super::{accept, answer, body};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
 use crate::resource::account_token::{
-    Claims, ISSUER, SECONDS_DEFAULT, TokenParams, common_audiences,
+    Claims, ISSUER, LIFETIME_SECONDS_DEFAULT, TokenParams, common_audiences,
 };
 use crate::resource::rbac::User;
 use crate::resource::request::time;
@@ -29,8 +29,8 @@ use crate::resource::request::time;
 const JWKS_PATH: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// Authenticates a bearer token. Returns three values: the user, the requested audiences that the token is valid for,
-    /// and the token's claims. Only a ServiceAccount's token has claims here.
+    /// Authenticates a bearer token. Returns three values: the user, the requested audiences that the token is valid
+    /// for, and the token's claims. The claims are `None` for a token of the OpenID Connect provider.
     ///
     /// # Errors
     /// Returns the reason why the token is refused, as a sentence without a full stop.
@@ -40,14 +40,15 @@ impl Context {
         requested_audiences: &[String],
     ) -> Result<(User, Vec<String>, Option<Claims>), String> {
         if let Some(login) = &self.state.login
-            && let Some(user) = login.user(token, self.wall().as_second()).await
+            && let Some(login_result) = login.user(token, self.wall().as_second()).await
         {
-            // A token of the OpenID Connect provider is valid only for this API's own audience.
+            // A token of the OpenID Connect provider is valid only for the audience `ISSUER`, which stands for this
+            // API.
             let audiences = common_audiences(&[ISSUER.to_owned()], requested_audiences);
             if audiences.is_empty() {
                 return Err("this token is for another audience".to_owned());
             }
-            return Ok((user?, audiences, None));
+            return Ok((login_result?, audiences, None));
         }
         let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
         let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
@@ -63,10 +64,10 @@ impl Context {
     }
 
     fn token_keys(&self) -> Result<Rc<TokenKeys>, Status> {
-        let why =
+        let reason =
             "this cluster has no secret, so it issues no tokens: every client has all permissions";
         let keys = self.state.signer.keys();
-        keys.ok_or_else(|| Status::bad_request(why))
+        keys.ok_or_else(|| Status::bad_request(reason))
     }
 }
 
@@ -79,13 +80,17 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
     let spec: Option<TokenRequestSpec> = Deserialize::deserialize(&request["spec"])
         .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
     let spec = spec.unwrap_or_default();
-    let seconds = spec.expiration_seconds.unwrap_or(SECONDS_DEFAULT);
+    let seconds = spec.expiration_seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT);
     let params = TokenParams {
         audiences: spec.audiences,
         seconds,
         bound: spec.bound_object_ref.map(|object| {
-            let text = |text: Option<String>| text.unwrap_or_default();
-            (text(object.kind), text(object.name), text(object.uid))
+            let or_empty = |text: Option<String>| text.unwrap_or_default();
+            (
+                or_empty(object.kind),
+                or_empty(object.name),
+                or_empty(object.uid),
+            )
         }),
     };
     let namespace = call.path.namespace.as_deref().unwrap_or_default();
@@ -94,8 +99,10 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
     let mut entropy = call.context.state.entropy.clone();
     let now = call.context.wall();
     let claims = Claims::new(&view, (namespace, account), params, now, &mut entropy)?;
-    let text = serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");
+    let claims_json =
+        serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");
     let expires_at = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
+    // The response is the request object with more fields filled in.
     request["apiVersion"] = "authentication.k8s.io/v1".into();
     request["kind"] = "TokenRequest".into();
     request["metadata"] =
@@ -103,13 +110,13 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
     request["spec"]["expirationSeconds"] = seconds.into();
     request["spec"]["audiences"] = json!(claims.all_audiences());
     request["status"] =
-        json!({"token": keys.sign(&text), "expirationTimestamp": time::text(expires_at)});
+        json!({"token": keys.sign(&claims_json), "expirationTimestamp": time::text(expires_at)});
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(call.context.answers.keep(request.to_string())?))
+        .body(call.context.budget.hold_text(request.to_string())?))
 }
 
-/// The status of a `TokenReview`.
+/// Checks the token in the `spec` of a `TokenReview`, and returns the review's `status` field.
 pub(super) async fn review(context: &Context, spec: &Value) -> Result<Value, Status> {
     let spec = TokenReviewSpec::deserialize(spec)
         .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
@@ -128,7 +135,7 @@ pub(super) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
             Ok((user, audiences, _)) => {
                 json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
             }
-            Err(why) => json!({"user": {}, "error": why}),
+            Err(reason) => json!({"user": {}, "error": reason}),
         },
     )
 }
@@ -154,16 +161,16 @@ pub(super) async fn keys(context: web::Data<Context>) -> HttpResponse {
         Ok(keys) => keys,
         Err(status) => return answer::failure(&status),
     };
-    let keys = keys.public().iter().map(|key| {
+    let keys = keys.public_keys().iter().map(|key| {
         json!({"use": "sig", "kty": "EC", "kid": key.id, "crv": "P-256", "alg": "ES256", "x": key.x, "y": key.y})
     });
-    let set = json!({"keys": keys.collect::<Vec<_>>()});
+    let key_set = json!({"keys": keys.collect::<Vec<_>>()});
     HttpResponse::Ok()
         .content_type("application/jwk-set+json")
-        .body(set.to_string())
+        .body(key_set.to_string())
 }
 
-/// `authentication.k8s.io/v1 UserInfo`.
+/// Converts a user to the JSON of a `UserInfo` (`authentication.k8s.io/v1`).
 pub(super) fn user_info(user: &User) -> Value {
     let mut info = json!({"username": user.name, "groups": user.groups});
     if !user.uid.is_empty() {

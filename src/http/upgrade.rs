@@ -19,16 +19,17 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::env::network::BoxStream;
 use crate::resource::Status;
 
-/// How often the server sends a keep-alive to the client. While a command reads no input, the server cannot read or
-/// answer the client's pings. Without keep-alives, kubectl would then give up after 60 s.
+/// How often the server sends a keep-alive to the client. If the command of a `kubectl exec` does not read its input,
+/// the server stops reading the connection, and so does not see the client's pings. Without keep-alives, kubectl would
+/// then give up after 60 s.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
-/// How long a client may take to close its side.
+/// How long a client may take to close its side of the connection.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The constant that is hashed with the client's key in the WebSocket handshake (RFC 6455, 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// The header in which older clients of Kubernetes offer their protocols for SPDY.
-const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";
+/// The header in which a SPDY client offers its subprotocols.
+const STREAM_PROTOCOL_HEADER: &str = "X-Stream-Protocol-Version";
 
 type OnUpgrade = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
 
@@ -50,25 +51,25 @@ pub(super) enum UpgradeRequest {
 }
 
 impl UpgradeRequest {
-    /// Reads a request's headers; `None` if it does not ask for another protocol.
+    /// Parses a request's headers. Returns `None` if the request does not ask for another protocol.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let header_tokens = |name: header::HeaderName| {
             let values = headers
                 .get_all(name)
                 .filter_map(|value| value.to_str().ok());
-            let words = values.flat_map(|value| value.split(','));
-            let words = words.map(|word| word.trim().to_owned());
-            words.filter(|word| !word.is_empty()).collect::<Vec<_>>()
+            let tokens = values.flat_map(|value| value.split(','));
+            let tokens = tokens.map(|token| token.trim().to_owned());
+            tokens.filter(|token| !token.is_empty()).collect::<Vec<_>>()
         };
-        let has_token = |name: header::HeaderName, word: &str| {
-            let mut words = header_tokens(name).into_iter();
-            words.any(|other| other.eq_ignore_ascii_case(word))
+        let has_token = |name: header::HeaderName, token: &str| {
+            let mut tokens = header_tokens(name).into_iter();
+            tokens.any(|other| other.eq_ignore_ascii_case(token))
         };
         if !has_token(header::CONNECTION, "upgrade") {
             return None;
         }
         if has_token(header::UPGRADE, "SPDY/3.1") {
-            let name = header::HeaderName::from_bytes(STREAM_PROTOCOL.as_bytes()).ok()?;
+            let name = header::HeaderName::from_bytes(STREAM_PROTOCOL_HEADER.as_bytes()).ok()?;
             return Some(Self::Spdy {
                 offered: header_tokens(name),
             });
@@ -135,34 +136,34 @@ impl Upgrade {
             }
             UpgradeRequest::Spdy { .. } => {
                 response.insert_header((header::UPGRADE, "SPDY/3.1"));
-                response.insert_header((STREAM_PROTOCOL, protocol));
+                response.insert_header((STREAM_PROTOCOL_HEADER, protocol));
             }
         }
         response.finish()
     }
 
-    /// Makes the upgraded connection close when the future `end` completes. If no handler has accepted an upgrade, gives
-    /// `end` back to the caller.
-    pub(super) fn end_with(
+    /// Makes the upgraded connection close when `close_signal` completes, and returns `None`. If no handler has
+    /// accepted an upgrade, gives `close_signal` back to the caller.
+    pub(super) fn close_when(
         &self,
-        end: LocalBoxFuture<'static, ()>,
+        close_signal: LocalBoxFuture<'static, ()>,
     ) -> Option<LocalBoxFuture<'static, ()>> {
         let Some(on_upgrade) = self.0.take() else {
-            return Some(end);
+            return Some(close_signal);
         };
-        let run_until_end = move |stream| -> LocalBoxFuture<'static, ()> {
+        let run_until_signal = move |stream| -> LocalBoxFuture<'static, ()> {
             Box::pin(async move {
                 tokio::select! {
                     () = on_upgrade(stream) => {}
-                    () = end => {}
+                    () = close_signal => {}
                 }
             })
         };
-        self.0.replace(Some(Box::new(run_until_end)));
+        self.0.replace(Some(Box::new(run_until_signal)));
         None
     }
 
-    /// Takes the function that will use the connection, if a handler has accepted an upgrade.
+    /// Takes the callback that will use the connection, if a handler has accepted an upgrade.
     pub(super) fn take(&self) -> Option<OnUpgrade> {
         self.0.take()
     }
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_offers_no_protocol_gets_the_oldest_one() {
+    fn a_client_that_offers_no_protocol_gets_the_last_supported_one() {
         let request_headers = headers(&[("Connection", "upgrade"), ("Upgrade", "SPDY/3.1")]);
         let request = UpgradeRequest::of(&request_headers).unwrap();
         assert_eq!(request.choose(&["v2", "v1"]).unwrap(), "v1");

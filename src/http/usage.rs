@@ -18,7 +18,7 @@ use super::identity::Identity;
 use super::query::Query;
 use crate::actors::protocol::messages::{Consistency, MeasureCluster};
 use crate::resource::Status;
-use crate::resource::cache::usage::{ClusterUsage, NodeUsage, Used};
+use crate::resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
 use crate::resource::discovery::measured::{self, API_VERSION};
 use crate::resource::rbac::Access;
 use crate::resource::request::time;
@@ -29,15 +29,15 @@ use crate::store::View;
 /// The nodes or pods whose usage a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UsageTarget {
-    /// One node, or all.
+    /// A node's name; `None` means all nodes.
     Nodes(Option<String>),
-    /// A namespace and a pod name; `None` means all.
+    /// A namespace and a pod name; `None` means all namespaces or all pods.
     Pods(Option<String>, Option<String>),
 }
 
 /// The fields of a Node or Pod that are needed here. The other fields are skipped, because they may take a megabyte.
 #[derive(Deserialize)]
-struct Object {
+struct NodeOrPod {
     metadata: Metadata,
     #[serde(default)]
     spec: Spec,
@@ -94,7 +94,8 @@ pub(super) async fn get(
     request: &HttpRequest,
     target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
-    let _flow = context
+    // The seat is the request's place in flow control (`flow.rs`). It is held until the response is built.
+    let _seat = context
         .authorize_and_take_seat(identity, request, &target.access())
         .await?;
     let query = Query::parse(request.query_string())?;
@@ -102,20 +103,22 @@ pub(super) async fn get(
         return Err(Status::method_not_allowed());
     }
     if !query.text("fieldSelector").is_empty() {
-        let why = "fieldSelector: measurements can be selected by labels only";
-        return Err(Status::bad_request(why));
+        let reason = "fieldSelector: measurements can be selected by labels only";
+        return Err(Status::bad_request(reason));
     }
     let labels = Labels::parse(query.text("labelSelector"));
-    let labels = labels.map_err(|why| Status::bad_request(format!("labelSelector: {why}")))?;
+    let labels =
+        labels.map_err(|reason| Status::bad_request(format!("labelSelector: {reason}")))?;
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
+    // Estimate the work, which decides whether another thread builds the response. A list may decode most of the store.
     let work_bytes = match &target {
         UsageTarget::Nodes(None) | UsageTarget::Pods(_, None) => view.value_bytes() as usize,
         _ => 0,
     };
     let build = move || match target {
-        UsageTarget::Nodes(name) => nodes(&view, &usage, name.as_deref(), &labels),
-        UsageTarget::Pods(namespace, name) => pods(
+        UsageTarget::Nodes(name) => node_metrics(&view, &usage, name.as_deref(), &labels),
+        UsageTarget::Pods(namespace, name) => pod_metrics(
             &view,
             &usage,
             namespace.as_deref(),
@@ -125,35 +128,36 @@ pub(super) async fn get(
     };
     let encode = move || build().map(|metrics| metrics.to_string());
     let text = context.state.workers.run(work_bytes, encode).await??;
-    Ok(answer::json(context.answers.keep(text)?))
+    Ok(answer::json(context.budget.hold_text(text)?))
 }
 
 /// Returns the objects that match `labels`. `key` is an object's key if `is_exact_key` is set, and otherwise a prefix.
-fn objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<Object> {
+fn find_objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<NodeOrPod> {
     let records = view
         .range(key)
         .take(if is_exact_key { 1 } else { usize::MAX });
     let records = records.filter(|(record_key, _)| !is_exact_key || *record_key == key);
     let objects = records.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
     objects
-        .filter(|object: &Object| labels.matches(object.metadata.labels.as_ref()))
+        .filter(|object: &NodeOrPod| labels.matches(object.metadata.labels.as_ref()))
         .collect()
 }
 
-fn nodes(
+/// Builds the `NodeMetrics` of the node `name`, or a list for all nodes that match `labels`.
+fn node_metrics(
     view: &View,
     usage: &ClusterUsage,
     name: Option<&str>,
     labels: &Labels,
 ) -> Result<Value, Status> {
     let key = format!("nodes//{}", name.unwrap_or_default());
-    let nodes = objects(view, &key, name.is_some(), labels).into_iter();
+    let nodes = find_objects(view, &key, name.is_some(), labels).into_iter();
     let items = nodes.filter_map(|node| {
         let usage = usage.get(&node.metadata.name)?;
-        let mut item = item("NodeMetrics", &node.metadata, usage);
+        let mut item = common_fields("NodeMetrics", &node.metadata, usage);
         let sum_of_pods = || {
             let containers = usage.pods.values().flat_map(BTreeMap::values);
-            containers.fold(Used::default(), |sum, used| Used {
+            containers.fold(ResourceUsage::default(), |sum, used| ResourceUsage {
                 cpu_nanos: sum.cpu_nanos + used.cpu_nanos,
                 memory_bytes: sum.memory_bytes + used.memory_bytes,
             })
@@ -164,7 +168,8 @@ fn nodes(
     object_or_list("NodeMetrics", name, items.collect())
 }
 
-fn pods(
+/// Builds the `PodMetrics` of the pod `name`, or a list for all pods that match `labels`.
+fn pod_metrics(
     view: &View,
     usage: &ClusterUsage,
     namespace: Option<&str>,
@@ -175,13 +180,13 @@ fn pods(
         Some(namespace) => format!("pods/{namespace}/{}", name.unwrap_or_default()),
         None => "pods/".to_owned(),
     };
-    let pods = objects(view, &key, name.is_some(), labels).into_iter();
+    let pods = find_objects(view, &key, name.is_some(), labels).into_iter();
     let items = pods.filter_map(|pod| {
         let usage = usage.get(pod.spec.node_name.as_deref()?)?;
         let containers = usage.pods.get(pod.metadata.uid.as_deref()?)?.iter();
         let containers =
             containers.map(|(name, used)| json!({"name": name, "usage": usage_json(*used)}));
-        let mut item = item("PodMetrics", &pod.metadata, usage);
+        let mut item = common_fields("PodMetrics", &pod.metadata, usage);
         item["containers"] = containers.collect();
         Some(item)
     });
@@ -195,13 +200,14 @@ fn object_or_list(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<V
             json!({"kind": format!("{kind}List"), "apiVersion": API_VERSION, "metadata": {}, "items": items}),
         );
     };
-    let plural = kind.to_lowercase();
-    let message = format!("{plural}.metrics.k8s.io {name:?} not found");
+    let resource = kind.to_lowercase();
+    let message = format!("{resource}.metrics.k8s.io {name:?} not found");
     let first_item = items.into_iter().next();
     first_item.ok_or_else(|| Status::new(404, "NotFound", message))
 }
 
-fn item(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
+/// Builds the fields that `NodeMetrics` and `PodMetrics` have in common.
+fn common_fields(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
     let measured_at = Timestamp::from_millisecond(usage.at_ms).unwrap_or_default();
     let mut item_metadata =
         json!({"name": metadata.name, "creationTimestamp": time::text(measured_at)});
@@ -220,10 +226,10 @@ fn item(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
     })
 }
 
-fn usage_json(used: Used) -> Value {
+fn usage_json(used: ResourceUsage) -> Value {
     json!({
-        "cpu": Quantity::from_nanos(used.cpu_nanos.into()).decimal(),
-        "memory": Quantity::whole(used.memory_bytes).bytes(),
+        "cpu": Quantity::from_nanos(used.cpu_nanos.into()).format_decimal(),
+        "memory": Quantity::from_units(used.memory_bytes).format_bytes(),
     })
 }
 

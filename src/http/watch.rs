@@ -23,9 +23,9 @@ use super::accept::{self, Form};
 use super::answer;
 use super::budget::Reservation;
 use super::call::Call;
-use super::connection::WriteLimitGuard;
+use super::connection::WriteTimeoutGuard;
 use super::context::Context;
-use super::convert::convert;
+use super::convert::convert_and_cache;
 use super::flow::Flow;
 use super::metrics::StreamGuard;
 use super::read;
@@ -37,28 +37,30 @@ use crate::resource::Status;
 use crate::resource::kinds::registry::AnyKind;
 use crate::store::{Event, Record, Revision, View};
 
-/// A watch without `timeoutSeconds` lasts between this many seconds and twice as many, as in Kubernetes. The duration
+/// A watch without `timeoutSeconds` lasts between one and two times this many seconds, as in Kubernetes. The duration
 /// is random, so that clients do not all reconnect at once.
-const DEFAULT_SECONDS: u64 = 1_800;
+const DEFAULT_TIMEOUT_SECONDS: u64 = 1_800;
 /// The longest duration of any watch.
-const SECONDS_MAX: u64 = 24 * 3_600;
+const TIMEOUT_SECONDS_MAX: u64 = 24 * 3_600;
 /// How often a bookmark is sent to a client that asked for bookmarks, as in Kubernetes.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a client may take to read the remaining data after its watch has ended.
 const END_GRACE: Duration = Duration::from_secs(5);
-/// The maximum number of pending changes that are sent together with a bookmark. More changes delay the bookmark.
+/// The maximum number of pending changes that are sent together with a bookmark. If more changes are pending, they are
+/// sent first, and the bookmark follows later.
 const EVENTS_BEFORE_BOOKMARK_MAX: usize = 16;
 /// After a watch has sent all changes, it pauses, and then sends the new changes together. The pause is this duration
-/// times the number of other watches of the same resource. One write to a socket costs as much as about twenty changes,
-/// so without the pause a hundred watches of a busy resource would use a whole CPU. The first change after an idle
-/// period is sent at once.
+/// times the number of other watches of the same resource. One write to a socket costs as much CPU time as processing
+/// about twenty changes, so without the pause a hundred watches of a busy resource would use a whole CPU. The first
+/// change after an idle period is sent at once.
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
 /// The longest pause between two writes of a watch.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// A shorter pause is left out, because timers count whole milliseconds.
+/// The shortest pause. A watch skips shorter pauses, because timers count whole milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// How many watches of a resource may each decode a short change on Raft's thread. That takes up to 1 ms for each watch,
-/// and other clients wait for all of them. With more watches, shorter changes go to another thread.
+/// Each watch decodes small changes on the main thread, which takes up to 1 ms. Other clients must wait until all
+/// watches have done so. So if a resource has more than this many watches, the size limit for a "small" change is
+/// lowered, and more changes are decoded on worker threads.
 const DECODING_WATCHES_MAX: usize = 32;
 
 /// Answers a watch request.
@@ -68,24 +70,27 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let selection = Arc::new(Selection::new(&call.path, &call.query)?);
     selection.check_watch_limits()?;
     let timeout = watch_timeout(&call)?;
-    let plan = Plan::of(&call)?;
+    let plan = StartPlan::of(&call)?;
     let view = match plan.consistency {
         Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
     call.flow.release_seat();
-    let after = view.as_ref().map_or(plan.after, View::revision);
-    let subscribed = call
+    let after_revision = view.as_ref().map_or(plan.after_revision, View::revision);
+    let subscribe_result = call
         .context
-        .subscribe(selection.range().to_owned(), after)
+        .subscribe(selection.scan_prefix().to_owned(), after_revision)
         .await;
-    let subscription = match subscribed {
+    let subscription = match subscribe_result {
         Ok(subscription) => subscription,
-        // Kubernetes sends this error as an event of the watch.
+        // 410 means that the revision is too old. Kubernetes sends this error as an event of the watch.
         Err(status) if status.code == 410 => return Ok(answer::json(error_line(&status))),
         Err(status) => return Err(status),
     };
-    let reservation = call.context.answers.hold(subscription.backlog.len())?;
+    let reservation = call
+        .context
+        .budget
+        .hold_objects(subscription.backlog.len())?;
     let now = Instant::now();
     let watcher = Watcher {
         bookmarks: match (
@@ -96,12 +101,12 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
             (true, false) => Bookmarks::Periodic,
             (true, true) => Bookmarks::WithInitialEnd,
         },
-        guard: call.context.metrics.stream(call.label),
-        limit: call.limit.set(now + timeout + END_GRACE),
+        metrics_guard: call.context.metrics.begin_stream(call.label),
+        write_timeout: call.write_timeout.set(now + timeout + END_GRACE),
         initial: view
             .filter(|_| plan.should_send_initial)
-            .map(|view| Initial {
-                start: selection.range().to_owned(),
+            .map(|view| InitialObjects {
+                next_key: selection.scan_prefix().to_owned(),
                 view,
             }),
         context: call.context,
@@ -110,15 +115,15 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
             renderer,
             has_columns: form == Form::Table,
         },
-        after,
-        revision: subscription.revision.max(after),
-        pending: Changes::of(subscription.backlog),
+        after_revision,
+        revision: subscription.revision.max(after_revision),
+        pending: PendingChanges::of(subscription.backlog),
         backlog_reservation: Some(reservation),
         unsent: Pieces::default(),
         events: subscription.events,
         paused_until: now,
-        next_bookmark: now + BOOKMARK_INTERVAL,
-        end: now + timeout,
+        next_bookmark_at: now + BOOKMARK_INTERVAL,
+        ends_at: now + timeout,
         has_ended: false,
     };
     Ok(HttpResponse::Ok()
@@ -127,18 +132,18 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
 }
 
 /// Where a watch begins.
-struct Plan {
+struct StartPlan {
     /// The consistency of the view that the watch begins with. `None` if the watch needs no view.
     consistency: Option<Consistency>,
     /// The watch sends the changes after this revision. Used only if there is no view.
-    after: Revision,
+    after_revision: Revision,
     /// Whether the view's objects are sent.
     should_send_initial: bool,
     /// Whether a bookmark marks the end of the initial objects (`sendInitialEvents`).
     should_mark_initial_end: bool,
 }
 
-impl Plan {
+impl StartPlan {
     fn of(call: &Call) -> Result<Self, Status> {
         let revision = read::revision(&call.query)?;
         let send_initial = call.query.optional_flag("sendInitialEvents");
@@ -155,7 +160,7 @@ impl Plan {
         }
         let should_mark_initial_end = send_initial == Some(true);
         let latest = Consistency::Linearizable;
-        let (consistency, after, should_send_initial) = match revision {
+        let (consistency, after_revision, should_send_initial) = match revision {
             None => (Some(latest), 0, send_initial != Some(false)),
             Some(0) => (
                 Some(Consistency::AtLeast(0)),
@@ -169,7 +174,7 @@ impl Plan {
         };
         Ok(Self {
             consistency,
-            after,
+            after_revision,
             should_send_initial,
             should_mark_initial_end,
         })
@@ -180,16 +185,16 @@ fn watch_timeout(call: &Call) -> Result<Duration, Status> {
     let requested = call.query.number("timeoutSeconds")?.filter(|s| *s > 0);
     let seconds = requested.unwrap_or_else(|| {
         let mut entropy = call.context.state.entropy.clone();
-        entropy.random_range(DEFAULT_SECONDS..=2 * DEFAULT_SECONDS)
+        entropy.random_range(DEFAULT_TIMEOUT_SECONDS..=2 * DEFAULT_TIMEOUT_SECONDS)
     });
-    Ok(Duration::from_secs(seconds.min(SECONDS_MAX)))
+    Ok(Duration::from_secs(seconds.min(TIMEOUT_SECONDS_MAX)))
 }
 
 /// The objects that exist when a watch begins, while they are being sent.
-struct Initial {
+struct InitialObjects {
     view: View,
     /// The next key to read.
-    start: String,
+    next_key: String,
 }
 
 /// Which bookmarks the client wants.
@@ -204,38 +209,40 @@ enum Bookmarks {
 
 /// An open watch.
 ///
-/// Invariant: every selected change in `(after, revision]` was sent, is in `pending`, or is part of the objects in
-/// `initial`.
+/// Invariant: every selected change in `(after_revision, revision]` was sent, is in `pending`, or is part of the
+/// objects in `initial`.
 struct Watcher {
     context: web::Data<Context>,
     encoder: EventEncoder,
     bookmarks: Bookmarks,
-    initial: Option<Initial>,
-    pending: Changes,
-    /// Reserves memory for the backlog until the client has read all of it.
+    initial: Option<InitialObjects>,
+    pending: PendingChanges,
+    /// Reserves memory for the backlog (the changes from before the subscription) until the client has read all of it.
     backlog_reservation: Option<Reservation>,
     /// The pieces of the last lines that the client has not read yet.
     unsent: Pieces,
     events: Receiver<Arc<Vec<Event>>>,
-    after: Revision,
+    after_revision: Revision,
+    /// The newest revision up to which the watch has received all changes.
     revision: Revision,
     paused_until: Instant,
-    next_bookmark: Instant,
-    end: Instant,
+    next_bookmark_at: Instant,
+    ends_at: Instant,
     has_ended: bool,
-    guard: StreamGuard,
-    limit: WriteLimitGuard,
+    /// Counts this watch as open, and knows how many other watches the resource has.
+    metrics_guard: StreamGuard,
+    write_timeout: WriteTimeoutGuard,
 }
 
 /// Changes that were not sent yet, in batches that all watches of a collection share.
 #[derive(Default)]
-struct Changes {
+struct PendingChanges {
     batches: VecDeque<Arc<Vec<Event>>>,
     /// How many changes of the first batch were sent.
     sent_count: usize,
 }
 
-impl Changes {
+impl PendingChanges {
     fn of(backlog: Vec<Event>) -> Self {
         let mut changes = Self::default();
         changes.push(Arc::new(backlog));
@@ -269,7 +276,7 @@ impl Changes {
     }
 }
 
-/// Converts changes to lines.
+/// Converts changes to lines of JSON.
 #[derive(Clone)]
 struct EventEncoder {
     selection: Arc<Selection>,
@@ -309,23 +316,23 @@ impl Watcher {
     async fn next_piece(mut self) -> Option<(Piece, Self)> {
         loop {
             if let Some(piece) = self.unsent.next() {
-                self.limit.extend(Some(self.end + END_GRACE));
+                self.write_timeout.extend(Some(self.ends_at + END_GRACE));
                 return Some((Ok(piece), self));
             }
             if self.has_ended {
-                drop((self.guard, self.limit));
+                drop((self.metrics_guard, self.write_timeout));
                 return None;
             }
             match self.next_lines().await {
                 Ok(lines) => self.unsent = lines,
-                // The client lists again and opens a new watch.
+                // The error aborts the response. The client then lists the objects again and opens a new watch.
                 Err(error) => return Some((Err(ErrorInternalServerError(error)), self)),
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// The next lines; may be empty.
+    /// Builds the next lines of the response. The result may be empty.
     async fn next_lines(&mut self) -> Result<Pieces, Status> {
         let mut out = Text::default();
         if self.initial.is_some() {
@@ -335,20 +342,25 @@ impl Watcher {
         } else {
             self.put_pending(&mut out).await?;
         }
-        out.finish(&self.context.answers)
+        out.finish(&self.context.budget)
     }
 
-    /// Adds some of the initial objects.
+    /// Writes the next batch of the initial objects to `out`.
     async fn put_initial(&mut self, out: &mut Text) -> Result<(), Status> {
-        let Some(Initial { view, start }) = self.initial.take() else {
+        let Some(InitialObjects {
+            view,
+            next_key: start,
+        }) = self.initial.take()
+        else {
             return Ok(());
         };
         let selection = self.encoder.selection.clone();
-        let (records, bytes) = selection.batch_size(&view, &start, true);
-        let range = selection.range().to_owned();
-        let (mut events, mut next_key) = (Vec::with_capacity(records), None);
-        for (key, record) in view.range_from(&range, &start) {
-            if events.len() == records {
+        let should_count_bytes = true;
+        let (record_count, bytes) = selection.batch_size(&view, &start, should_count_bytes);
+        let prefix = selection.scan_prefix().to_owned();
+        let (mut events, mut next_key) = (Vec::with_capacity(record_count), None);
+        for (key, record) in view.range_from(&prefix, &start) {
+            if events.len() == record_count {
                 next_key = Some(key.to_owned());
                 break;
             }
@@ -360,8 +372,8 @@ impl Watcher {
             });
         }
         self.put_events(events, bytes, out).await?;
-        if let Some(start) = next_key {
-            self.initial = Some(Initial { view, start });
+        if let Some(next_key) = next_key {
+            self.initial = Some(InitialObjects { view, next_key });
         } else if self.bookmarks == Bookmarks::WithInitialEnd {
             self.put_bookmark(
                 out,
@@ -372,16 +384,16 @@ impl Watcher {
         Ok(())
     }
 
-    /// Waits for a change, the next bookmark, or the end.
+    /// Waits for a change, the time of the next bookmark, or the end of the watch.
     async fn wait(&mut self, out: &mut Text) -> Result<(), Status> {
         self.backlog_reservation = None;
         tokio::select! {
             biased;
-            () = sleep_until(self.end) => {
+            () = sleep_until(self.ends_at) => {
                 self.has_ended = true;
                 return self.flush_and_bookmark(out).await;
             }
-            () = sleep_until(self.next_bookmark), if self.bookmarks != Bookmarks::Disabled => return self.flush_and_bookmark(out).await,
+            () = sleep_until(self.next_bookmark_at), if self.bookmarks != Bookmarks::Disabled => return self.flush_and_bookmark(out).await,
             batch = self.events.recv() => match batch {
                 Some(batch) => self.collect_batches(batch).await,
                 None => self.has_ended = true,
@@ -390,8 +402,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Queues `batch` after the current pause. Also queues the batches that have arrived meanwhile, up to about
-    /// [`CHUNK_BYTES`].
+    /// Waits until the current pause is over, and queues `batch`. Also queues the batches that have arrived meanwhile,
+    /// up to about [`CHUNK_BYTES`].
     async fn collect_batches(&mut self, mut batch: Arc<Vec<Event>>) {
         if Instant::now() < self.paused_until {
             sleep_until(self.paused_until).await;
@@ -408,7 +420,7 @@ impl Watcher {
             };
             batch = next;
         }
-        let pause = PAUSE_PER_WATCH.saturating_mul(self.guard.other_count());
+        let pause = PAUSE_PER_WATCH.saturating_mul(self.metrics_guard.other_count());
         if pause >= PAUSE_MIN {
             self.paused_until = Instant::now() + pause.min(PAUSE_MAX);
         }
@@ -423,7 +435,7 @@ impl Watcher {
 
     /// Writes all earlier changes to `out`, and then a bookmark.
     async fn flush_and_bookmark(&mut self, out: &mut Text) -> Result<(), Status> {
-        self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+        self.next_bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
         if self.bookmarks == Bookmarks::Disabled {
             return Ok(());
         }
@@ -444,7 +456,7 @@ impl Watcher {
         }
         if !self.pending.is_empty() {
             // First send these changes piece by piece, as the client reads them. Then try the bookmark again.
-            self.next_bookmark = Instant::now();
+            self.next_bookmark_at = Instant::now();
             self.has_ended = false;
             return Ok(());
         }
@@ -458,25 +470,25 @@ impl Watcher {
         Ok(())
     }
 
-    /// Adds some of the waiting changes.
+    /// Writes about [`CHUNK_BYTES`] of the pending changes to `out`.
     async fn put_pending(&mut self, out: &mut Text) -> Result<(), Status> {
         let (mut events, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES
             && let Some(event) = self.pending.pop()
         {
-            if event.revision > self.after {
+            if event.revision > self.after_revision {
                 bytes += self
                     .encoder
                     .selection
                     .kind()
-                    .read_bytes(value_bytes(&event));
+                    .decode_work_bytes(value_bytes(&event));
                 events.push(event);
             }
         }
         self.put_events(events, bytes, out).await
     }
 
-    /// Adds changes. `bytes` is the work of decoding their values.
+    /// Writes `events` to `out`. `bytes` is the number of bytes to process if their values must be decoded.
     async fn put_events(
         &mut self,
         events: Vec<Event>,
@@ -488,11 +500,12 @@ impl Watcher {
             .flat_map(|event| event.previous.iter().chain(&event.current));
         let values = records.map(|record| record.value.clone());
         let kind = self.encoder.selection.kind().clone();
-        convert(&self.context, &Flow::default(), &kind, values).await?;
+        // Call the conversion webhook, if the kind is a custom resource that has one.
+        convert_and_cache(&self.context, &Flow::default(), &kind, values).await?;
         let mut encoder = self.encoder.clone();
         let (now, mut text) = (self.context.wall(), std::mem::take(out));
         let work_bytes = if encoder.needs_decoding() {
-            decoding_work_bytes(bytes, self.guard.other_count())
+            decoding_work_bytes(bytes, self.metrics_guard.other_count())
         } else {
             0
         };
@@ -518,12 +531,13 @@ impl Watcher {
     }
 }
 
-/// The work of decoding changes, for `Workers::run`. The other watches of the resource may decode the same changes.
+/// Estimates the work of decoding changes, which `WorkerThreads::run` uses to choose a thread. The estimate grows with
+/// the number of other watches of the resource, because they may decode the same changes.
 fn decoding_work_bytes(bytes: usize, other_watches: u32) -> usize {
     bytes.saturating_mul(1 + other_watches as usize / DECODING_WATCHES_MAX)
 }
 
-/// The length of a change's old and new value.
+/// The total length of a change's old and new value.
 fn value_bytes(event: &Event) -> usize {
     let records = event.previous.iter().chain(&event.current);
     records.map(|record| record.value.len()).sum()

@@ -11,6 +11,7 @@ const PIECE_BYTES_MAX: usize = 16 << 10;
 /// The longest payload of a control frame, in bytes (RFC 6455, 5.5).
 const CONTROL_BYTES_MAX: u64 = 125;
 
+// The opcodes of frames.
 const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
 const BINARY: u8 = 2;
@@ -19,7 +20,12 @@ const PING: u8 = 9;
 const PONG: u8 = 10;
 /// The flag that marks the last frame of a message.
 const FIN: u8 = 0x80;
+/// The flag in a frame's second byte that marks a masked payload. Clients must mask all frames.
 const MASKED: u8 = 0x80;
+/// The bits of a frame's first byte that hold the opcode.
+const OPCODE_BITS: u8 = 0x0f;
+/// The bit that is set in the opcodes of all control frames.
+const CONTROL_BIT: u8 = 0x08;
 /// The status code for "normal closure".
 const CLOSE_NORMAL: u16 = 1_000;
 
@@ -30,9 +36,9 @@ pub(super) enum Incoming {
     Piece {
         bytes: Bytes,
         /// Whether this is the first piece of its message.
-        begins: bool,
+        is_first: bool,
         /// Whether this is the last piece of its message.
-        ends: bool,
+        is_last: bool,
     },
     /// A ping. The server must answer with a pong that has the same content.
     Ping(Bytes),
@@ -41,10 +47,11 @@ pub(super) enum Incoming {
 /// The frame that is being read.
 #[derive(Debug, Default)]
 struct Frame {
-    head: u8,
+    /// The flag [`FIN`] and the opcode.
+    first_byte: u8,
     mask: [u8; 4],
     /// How many bytes of the payload were already returned to the caller.
-    consumed: u64,
+    consumed_bytes: u64,
     length: u64,
 }
 
@@ -54,7 +61,7 @@ pub(super) struct Reader<R> {
     buffer: BytesMut,
     frame: Option<Frame>,
     /// Whether the next piece of data is the first piece of a message.
-    begins: bool,
+    is_at_message_start: bool,
 }
 
 fn invalid(message: &str) -> io::Error {
@@ -67,7 +74,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             stream,
             buffer: BytesMut::new(),
             frame: None,
-            begins: true,
+            is_at_message_start: true,
         }
     }
 
@@ -75,18 +82,18 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     pub(super) async fn next(&mut self) -> io::Result<Option<Incoming>> {
         loop {
             if self.frame.is_none() {
-                self.frame = self.parse_head()?;
+                self.frame = self.parse_header()?;
             }
             if let Some(frame) = self.frame.take() {
-                match frame.head & 0x0f {
+                match frame.first_byte & OPCODE_BITS {
                     CONTINUATION | TEXT | BINARY => {
                         if let Some(piece) = self.take_piece(frame) {
                             return Ok(Some(piece));
                         }
                     }
-                    kind if self.buffer.len() as u64 >= frame.length => {
-                        let bytes = self.unmask(&frame, frame.length as usize);
-                        match kind {
+                    opcode if self.buffer.len() as u64 >= frame.length => {
+                        let bytes = self.take_unmasked(&frame, frame.length as usize);
+                        match opcode {
                             PING => return Ok(Some(Incoming::Ping(bytes))),
                             CLOSE => return Ok(None),
                             PONG => continue,
@@ -103,19 +110,21 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// Reads a frame's head, if all of it has arrived.
-    fn parse_head(&mut self) -> io::Result<Option<Frame>> {
-        let [head, length, ..] = self.buffer[..] else {
+    /// Reads a frame's header, if all of it has arrived.
+    fn parse_header(&mut self) -> io::Result<Option<Frame>> {
+        let [first_byte, length_byte, ..] = self.buffer[..] else {
             return Ok(None);
         };
-        let extra_length_bytes = match length & !MASKED {
+        // The values 126 and 127 mean that the real length follows in 2 or 8 bytes.
+        let extra_length_bytes = match length_byte & !MASKED {
             126 => 2,
             127 => 8,
             _ => 0,
         };
-        if length & MASKED == 0 {
+        if length_byte & MASKED == 0 {
             return Err(invalid("a WebSocket frame of a client is not masked"));
         }
+        // The header consists of the first two bytes, the longer length if any, and a mask of four bytes.
         if self.buffer.len() < 2 + extra_length_bytes + 4 {
             return Ok(None);
         }
@@ -123,47 +132,47 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let length = match extra_length_bytes {
             2 => self.buffer.get_u16().into(),
             8 => self.buffer.get_u64(),
-            _ => u64::from(length & !MASKED),
+            _ => u64::from(length_byte & !MASKED),
         };
-        if head & 0x08 != 0 && length > CONTROL_BYTES_MAX {
+        if first_byte & CONTROL_BIT != 0 && length > CONTROL_BYTES_MAX {
             return Err(invalid("a control frame of a WebSocket is too long"));
         }
         let mut mask = [0; 4];
         self.buffer.copy_to_slice(&mut mask);
         Ok(Some(Frame {
-            head,
+            first_byte,
             mask,
-            consumed: 0,
+            consumed_bytes: 0,
             length,
         }))
     }
 
     /// Takes the part of a data frame that has arrived. `None` if there is nothing new.
     fn take_piece(&mut self, mut frame: Frame) -> Option<Incoming> {
-        let remaining = frame.length - frame.consumed;
+        let remaining = frame.length - frame.consumed_bytes;
         let available = (self.buffer.len().min(PIECE_BYTES_MAX) as u64).min(remaining);
         if available == 0 && remaining > 0 {
             self.frame = Some(frame);
             return None;
         }
-        let bytes = self.unmask(&frame, available as usize);
-        frame.consumed += available;
-        let ends = available == remaining && frame.head & FIN != 0;
-        let begins = std::mem::replace(&mut self.begins, ends);
+        let bytes = self.take_unmasked(&frame, available as usize);
+        frame.consumed_bytes += available;
+        let is_last = available == remaining && frame.first_byte & FIN != 0;
+        let is_first = std::mem::replace(&mut self.is_at_message_start, is_last);
         if available < remaining {
             self.frame = Some(frame);
         }
         Some(Incoming::Piece {
             bytes,
-            begins,
-            ends,
+            is_first,
+            is_last,
         })
     }
 
-    fn unmask(&mut self, frame: &Frame, length: usize) -> Bytes {
+    fn take_unmasked(&mut self, frame: &Frame, length: usize) -> Bytes {
         let mut bytes = self.buffer.split_to(length);
         for (index, byte) in bytes.iter_mut().enumerate() {
-            *byte ^= frame.mask[(frame.consumed as usize + index) % 4];
+            *byte ^= frame.mask[(frame.consumed_bytes as usize + index) % 4];
         }
         bytes.freeze()
     }
@@ -177,10 +186,11 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         Self(stream)
     }
 
-    async fn send_frame(&mut self, kind: u8, parts: [&[u8]; 2]) -> io::Result<()> {
+    /// Sends one frame, whose payload is the two `parts` joined together.
+    async fn send_frame(&mut self, opcode: u8, parts: [&[u8]; 2]) -> io::Result<()> {
         let length = parts[0].len() + parts[1].len();
         let mut frame = BytesMut::with_capacity(length + 10);
-        frame.put_u8(FIN | kind);
+        frame.put_u8(FIN | opcode);
         match length {
             0..126 => frame.put_u8(length as u8),
             126..0x1_0000 => {
@@ -199,17 +209,18 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.0.flush().await
     }
 
-    /// Sends a message.
+    /// Sends a binary message.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.send_frame(BINARY, [&[], bytes]).await
     }
 
-    /// Sends a message of text.
+    /// Sends a text message.
     pub(super) async fn send_text(&mut self, text: &str) -> io::Result<()> {
         self.send_frame(TEXT, [&[], text.as_bytes()]).await
     }
 
-    /// Sends a message that begins with the number of its channel.
+    /// Sends a message whose first byte is a channel number. Kubernetes uses channels to separate stdout, stderr and
+    /// other streams.
     pub(super) async fn send_on(&mut self, channel: u8, bytes: &[u8]) -> io::Result<()> {
         self.send_frame(BINARY, [&[channel], bytes]).await
     }
@@ -231,14 +242,14 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 mod tests {
     use super::*;
 
-    /// A client's frame.
-    fn frame(head: u8, payload: &[u8]) -> Vec<u8> {
+    /// Builds a masked frame, as a client sends it.
+    fn frame(first_byte: u8, payload: &[u8]) -> Vec<u8> {
         let mask = [1, 2, 3, 4];
-        let mut frame = vec![head];
+        let mut frame = vec![first_byte];
         match payload.len() {
             length @ 0..126 => frame.push(MASKED | length as u8),
             length @ 126..0x1_0000 => {
-                frame.push(MASKED | 0x7e);
+                frame.push(MASKED | 126);
                 frame.extend((length as u16).to_be_bytes());
             }
             length => {
@@ -264,11 +275,11 @@ mod tests {
             let _ = client.write_all(sent).await;
         };
         let reading = async {
-            let (mut reader, mut all) = (Reader::new(server), Vec::new());
+            let (mut reader, mut received) = (Reader::new(server), Vec::new());
             while let Some(incoming) = reader.next().await? {
-                all.push(incoming);
+                received.push(incoming);
             }
-            Ok(all)
+            Ok(received)
         };
         tokio::join!(sending, reading).1
     }
@@ -276,12 +287,12 @@ mod tests {
     #[actix::test]
     async fn long_messages_are_delivered_in_bounded_pieces() {
         for (buffer_bytes, length) in [(1, 300), (7, 300), (4_096, 70_000), (1 << 20, 70_000)] {
-            let long: Vec<u8> = (0..length).map(|n: u32| n as u8).collect();
+            let long_payload: Vec<u8> = (0..length).map(|n: u32| n as u8).collect();
             let sent = [
                 frame(TEXT, b"he"),
                 frame(FIN | PING, b"?"),
                 frame(FIN, b"llo"),
-                frame(FIN | BINARY, &long),
+                frame(FIN | BINARY, &long_payload),
                 frame(FIN | BINARY, b""),
                 frame(FIN | CLOSE, b""),
             ]
@@ -292,20 +303,23 @@ mod tests {
                     Incoming::Ping(bytes) => assert_eq!(bytes, "?"),
                     Incoming::Piece {
                         bytes,
-                        begins,
-                        ends,
+                        is_first,
+                        is_last,
                     } => {
                         assert!(bytes.len() <= PIECE_BYTES_MAX);
                         let message = messages.last_mut().unwrap();
-                        assert_eq!(begins, message.is_empty());
+                        assert_eq!(is_first, message.is_empty());
                         message.extend(bytes);
-                        if ends {
+                        if is_last {
                             messages.push(Vec::new());
                         }
                     }
                 }
             }
-            assert_eq!(messages, [b"hello".to_vec(), long.clone(), vec![], vec![]]);
+            assert_eq!(
+                messages,
+                [b"hello".to_vec(), long_payload.clone(), vec![], vec![]]
+            );
         }
     }
 
@@ -314,6 +328,7 @@ mod tests {
         let unmasked = [FIN | BINARY, 1, b'x'];
         assert!(read(&unmasked, 64).await.is_err());
         assert!(read(&frame(FIN | PING, &[0; 126]), 1_024).await.is_err());
-        assert!(read(&frame(FIN | 0xb, b""), 64).await.is_err());
+        let unknown_opcode = 0xb;
+        assert!(read(&frame(FIN | unknown_opcode, b""), 64).await.is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! Handles writes: converts the body and the query into a `resource::Request`, and the reply into an HTTP response.
+//! Handles writes: converts the body and the query into a `resource::Request`, submits that request, and converts the
+//! reply into an HTTP response.
 //!
 //! The actor that receives `Submit` decides whether the write is allowed and what it changes.
 
@@ -8,12 +9,12 @@ use serde_json::Value;
 
 use super::accept::{self, Form};
 use super::answer;
-use super::audit::Created;
+use super::audit::CreatedName;
 use super::body;
 use super::budget::{CompleteBody, LARGE_BODY_BYTES};
 use super::call::{Call, Verb};
 use super::context::WriteNeeds;
-use super::render::partial;
+use super::render::to_partial_metadata;
 use super::route::ResourcePath;
 use crate::resource::schema::document::Document;
 use crate::resource::schema::{self, strict};
@@ -59,8 +60,7 @@ pub(super) async fn write(
             resource::Verb::Patch(patch_type, check_document(document, &options)?)
         }
         Verb::Delete | Verb::DeleteCollection => {
-            let deletion = body::deletion(&call, &body).await?;
-            let (mut deletion, dry_run) = deletion;
+            let (mut deletion, dry_run) = body::deletion(&call, &body).await?;
             body::fill_from_query(&mut deletion, &call.query)?;
             options.dry_run |= dry_run;
             match verb {
@@ -73,28 +73,27 @@ pub(super) async fn write(
     let translation = call.path.kind.row().translation();
     let is_audited = context.state.audit.is_some();
     let mut reply = context
-        .submit(request(call, verb, options), permits, &needs)
+        .submit(build_request(call, verb, options), permits, &needs)
         .await?;
     reply.body = translate_body(reply.body, translation);
-    if form == Form::Partial {
+    if form == Form::PartialMetadata {
         let (workers, full_body) = (&context.state.workers, reply.body);
         reply.body = workers
             .run(full_body.len(), || metadata_only(full_body))
             .await?;
     }
     drop(reservation);
-    let created = (is_audited && reply.code == 201)
-        .then(|| Created::of(&reply.body))
-        .flatten();
-    let mut response = answer::reply(reply, warnings, &context.answers);
-    if let Some(created) = created {
+    let is_audited_creation = is_audited && reply.code == 201;
+    let created = is_audited_creation.then(|| CreatedName::of(&reply.body));
+    let mut response = answer::reply(reply, warnings, &context.budget);
+    if let Some(created) = created.flatten() {
         response.extensions_mut().insert(created);
     }
     Ok(response)
 }
 
-/// The write that a client asked for.
-fn request(call: Call, verb: resource::Verb, options: Options) -> Request {
+/// Builds the request for the write that a client asked for.
+fn build_request(call: Call, verb: resource::Verb, options: Options) -> Request {
     let Call { path, identity, .. } = call;
     Request {
         resource: path.kind.row().resource_name(),
@@ -126,12 +125,14 @@ fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
 /// unchanged.
 fn metadata_only(body: Bytes) -> Bytes {
     match serde_json::from_slice::<Value>(&body) {
-        Ok(object) if object["metadata"]["name"].is_string() => partial(object).to_string().into(),
+        Ok(object) if object["metadata"]["name"].is_string() => {
+            to_partial_metadata(object).to_string().into()
+        }
         _ => body,
     }
 }
 
-/// The deletion of all objects that the query selects.
+/// Builds the verb that deletes all objects that the query selects.
 fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::Verb, Status> {
     if call.query.number("limit")?.is_some_and(|limit| limit > 0) {
         return Err(Status::bad_request(
@@ -146,8 +147,8 @@ fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::V
 }
 
 /// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. For a full object
-/// (not a patch), the error also lists unknown fields. They are normally reported by a later check, which a failed
-/// request does not reach.
+/// (not a patch), the error also lists unknown fields, because the failed request does not reach the later check that
+/// normally reports them.
 fn check_duplicates(
     path: &ResourcePath,
     document: &Document,
@@ -166,11 +167,11 @@ fn check_duplicates(
             let (kind, version) = (row.kind, row.version);
             let schema = schema::root(&row.api_version(), kind).filter(|_| is_full_object);
             let problems = schema.map(|schema| strict::check(&document.value, schema));
-            let unknown = problems
+            let unknown_fields = problems
                 .into_iter()
                 .flatten()
                 .map(|problem| problem.message);
-            let messages: Vec<String> = unknown.chain(messages).collect();
+            let messages: Vec<String> = unknown_fields.chain(messages).collect();
             Err(Status::bad_request(format!(
                 "{kind} in version {version:?} cannot be handled as a {kind}: strict decoding error: {}",
                 messages.join(", ")

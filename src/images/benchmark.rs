@@ -21,7 +21,7 @@ use tokio::sync::watch;
 mod docker_registry;
 
 const ROUNDS: usize = 3;
-/// The unit in which the kernel reports processor time.
+/// The kernel reports processor time in ticks.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -43,6 +43,7 @@ fn main() -> Result<()> {
     }
 }
 
+/// Pulls the image several times with Docker and with this crate, and prints the times.
 fn compare(image: &str) -> Result<()> {
     let (mut docker_seconds, mut kagero_seconds) = (Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
@@ -125,28 +126,24 @@ impl std::fmt::Display for Measurement {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
-fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Measurement> {
-    let cpu_used = || -> Result<f64> {
-        processes
-            .iter()
-            .map(|process| cpu_seconds_of(process))
-            .sum()
-    };
-    let (before, started_at) = (cpu_used()?, Instant::now());
+fn measure(pids: &[String], work: impl FnOnce() -> Result<()>) -> Result<Measurement> {
+    let cpu_used = || -> Result<f64> { pids.iter().map(|pid| cpu_seconds_of(pid)).sum() };
+    let (cpu_before, started_at) = (cpu_used()?, Instant::now());
     work()?;
     let elapsed: Duration = started_at.elapsed();
     Ok(Measurement {
         seconds: elapsed.as_secs_f64(),
-        cpu_seconds: cpu_used()? - before,
+        cpu_seconds: cpu_used()? - cpu_before,
     })
 }
 
 /// The processor time of a process, including its threads and its exited children.
-fn cpu_seconds_of(process: &str) -> Result<f64> {
-    let text = fs::read_to_string(format!("/proc/{process}/stat"))?;
+fn cpu_seconds_of(pid: &str) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, fields) = text
         .rsplit_once(") ")
         .ok_or("/proc/PID/stat is malformed")?;
+    // After the command's name come 11 other fields, and then utime, stime, cutime and cstime (see proc(5)).
     let ticks = fields.split(' ').skip(11).take(4).map(str::parse::<f64>);
     Ok(ticks.sum::<std::result::Result<f64, _>>()? / TICKS_PER_SECOND)
 }
@@ -160,6 +157,7 @@ fn docker_pids() -> Result<Vec<String>> {
     Ok(output.split_whitespace().map(str::to_owned).collect())
 }
 
+/// The peak resident memory of this process.
 fn peak_megabytes() -> Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -179,8 +177,8 @@ fn median(mut seconds: Vec<f64>) -> f64 {
 fn run(program: &str, arguments: &[&str]) -> Result<()> {
     let output = Command::new(program).args(arguments).output()?;
     if !output.status.success() {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{program} {}: {errors}", arguments.join(" ")).into());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program} {}: {stderr}", arguments.join(" ")).into());
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::manifest::{self, Document};
 /// The percentage of the disk that must stay free. With less free space, the node removes unused images and may soon
 /// evict pods.
 const FREE_PERCENT_MIN: u64 = 15;
-/// Bytes that are hashed at once.
+/// The size of the buffer for hashing an upload.
 const HASH_BUFFER_BYTES: usize = 256 << 10;
 
 /// A directory of blobs, and of uploads that will become blobs.
@@ -43,20 +43,20 @@ impl Blobs {
         Ok(file.metadata()?.len())
     }
 
-    /// Begins an upload.
-    pub fn begin(&self, upload: u64) -> io::Result<()> {
+    /// Creates the empty file for the upload with this id.
+    pub fn begin(&self, upload_id: u64) -> io::Result<()> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&self.0)?;
-        File::create_new(self.upload_path(upload)).map(drop)
+        File::create_new(self.upload_path(upload_id)).map(drop)
     }
 
     /// Appends bytes to an upload, and returns the upload's new size.
-    pub fn append(&self, upload: u64, piece: &[u8]) -> io::Result<u64> {
+    pub fn append(&self, upload_id: u64, piece: &[u8]) -> io::Result<u64> {
         let mut file = File::options()
             .append(true)
-            .open(self.upload_path(upload))?;
+            .open(self.upload_path(upload_id))?;
         let disk = rustix::fs::fstatvfs(&file)?;
         let usable_blocks = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
         if disk.f_bavail * 100 < usable_blocks * FREE_PERCENT_MIN {
@@ -71,8 +71,8 @@ impl Blobs {
     }
 
     /// Turns an upload into the blob with this digest. Fails with `InvalidData` if the content has a different digest.
-    pub fn finish(&self, upload: u64, digest: &Digest) -> io::Result<()> {
-        let mut file = File::open(self.upload_path(upload))?;
+    pub fn finish(&self, upload_id: u64, digest: &Digest) -> io::Result<()> {
+        let mut file = File::open(self.upload_path(upload_id))?;
         let (mut hasher, mut piece) = (
             Hasher::with_algorithm_of(digest),
             vec![0; HASH_BUFFER_BYTES],
@@ -86,13 +86,13 @@ impl Blobs {
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         file.sync_all()?;
-        fs::rename(self.upload_path(upload), self.0.join(digest.as_str()))?;
+        fs::rename(self.upload_path(upload_id), self.0.join(digest.as_str()))?;
         File::open(&self.0)?.sync_all()
     }
 
     /// Removes an upload.
-    pub fn cancel(&self, upload: u64) -> io::Result<()> {
-        fs::remove_file(self.upload_path(upload))
+    pub fn cancel(&self, upload_id: u64) -> io::Result<()> {
+        fs::remove_file(self.upload_path(upload_id))
     }
 
     /// The digests of all blobs.
@@ -101,19 +101,20 @@ impl Blobs {
         entries.filter_map(|entry| digest_of(&entry)).collect()
     }
 
-    /// Removes unfinished uploads and the `unused` blobs. Keeps every file that was written or renewed after `since`.
-    pub fn sweep(&self, unused: &[Digest], since: SystemTime) -> io::Result<()> {
+    /// Removes unfinished uploads and the `unused` blobs. Keeps every file that was written or renewed after
+    /// `keep_after`.
+    pub fn sweep(&self, unused: &[Digest], keep_after: SystemTime) -> io::Result<()> {
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             let is_unused = digest_of(&entry).is_none_or(|digest| unused.contains(&digest));
-            if is_unused && entry.metadata()?.modified()? < since {
+            if is_unused && entry.metadata()?.modified()? < keep_after {
                 fs::remove_file(entry.path())?;
             }
         }
         Ok(())
     }
 
-    fn upload_path(&self, upload: u64) -> PathBuf {
-        self.0.join(format!("upload-{upload}"))
+    fn upload_path(&self, upload_id: u64) -> PathBuf {
+        self.0.join(format!("upload-{upload_id}"))
     }
 }
 
@@ -121,12 +122,13 @@ fn digest_of(entry: &fs::DirEntry) -> Option<Digest> {
     entry.file_name().to_str()?.parse().ok()
 }
 
-/// Returns the digests that a manifest or index refers to: first the manifests, then the other blobs.
+/// Returns the digests that a manifest or index refers to, as `(manifests, other_blobs)`. `text` is the document, and
+/// `name` identifies the image in errors.
 pub fn referenced_digests(
     name: &str,
     text: &[u8],
 ) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
-    Ok(match manifest::read(name, text)? {
+    Ok(match manifest::parse(name, text)? {
         Document::Index(index) => (
             index
                 .manifests
@@ -150,25 +152,26 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::testing::Mounted;
+    use crate::testing::TempMount;
 
     #[test]
     fn only_old_unused_blobs_are_removed() {
-        let disk = Mounted::new("tmpfs", "size=1m");
+        let disk = TempMount::new("tmpfs", "size=1m");
         let blobs = Blobs(disk.0.path().join("blobs"));
+        // 2^25 seconds are roughly one year.
         let year = |year: u64| SystemTime::UNIX_EPOCH + Duration::from_secs((year - 1970) << 25);
-        let [used, old, new] = [b"a", b"b", b"c"].map(|content| {
+        let [used, old, renewed] = [b"a", b"b", b"c"].map(|content| {
             blobs.begin(1).unwrap();
             blobs.append(1, content).unwrap();
             blobs.finish(1, &Digest::of(content)).unwrap();
             Digest::of(content)
         });
         blobs.begin(2).unwrap();
-        blobs.renew(&new, year(2200)).unwrap();
+        blobs.renew(&renewed, year(2200)).unwrap();
         blobs
-            .sweep(&[old.clone(), new.clone()], year(2100))
+            .sweep(&[old.clone(), renewed.clone()], year(2100))
             .unwrap();
-        let is_present = [used, old, new].map(|digest| blobs.list().contains(&digest));
+        let is_present = [used, old, renewed].map(|digest| blobs.list().contains(&digest));
         assert_eq!(is_present, [true, false, true]);
         assert_eq!(
             blobs.append(2, b"d").unwrap_err().kind(),
@@ -178,7 +181,7 @@ mod tests {
 
     #[test]
     fn an_upload_does_not_fill_the_disk() {
-        let disk = Mounted::new("tmpfs", "size=1m");
+        let disk = TempMount::new("tmpfs", "size=1m");
         let blobs = Blobs(disk.0.path().to_owned());
         blobs.begin(1).unwrap();
         blobs.append(1, &vec![0; 900 << 10]).unwrap();

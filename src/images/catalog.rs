@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::layers::ignore_missing;
-use crate::lock::{Kind, Lock};
+use crate::lock::{Lock, LockKind};
 use crate::name::Reference;
 
 /// All images of a store.
@@ -34,16 +34,17 @@ impl Catalog {
                 .parse()
                 .or_else(|_| format!("sha256:{name}").parse())
                 .ok()?;
-            return self.by_digest(&digest);
+            return self.find_by_digest(&digest);
         };
-        let target = self
+        let id = self
             .names
             .get(&reference.to_string())
             .map(|target| target.id.clone());
-        target.or_else(|| self.by_digest(reference.digest()?))
+        id.or_else(|| self.find_by_digest(reference.digest()?))
     }
 
-    fn by_digest(&self, digest: &Digest) -> Option<Digest> {
+    /// Finds an image by its id, by the digest that a registry has for one of its names, or by its manifest's digest.
+    fn find_by_digest(&self, digest: &Digest) -> Option<Digest> {
         let by_id = self.images.contains_key(digest).then(|| digest.clone());
         let by_name = || {
             self.names
@@ -96,7 +97,7 @@ pub(crate) struct StoredImage {
 pub(crate) enum Origin {
     /// A registry, from which it can be pulled again.
     Registry,
-    /// An archive. There may be no other copy.
+    /// An imported archive. The store may have the only copy of the image.
     Archive,
 }
 
@@ -139,7 +140,7 @@ impl CatalogFiles {
 
     /// Changes the catalog, and removes the configurations of images that are no longer in it.
     pub fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> io::Result<T>) -> io::Result<T> {
-        let _lock = Lock::wait(&self.lock, Kind::Exclusive)?;
+        let _lock = Lock::wait(&self.lock, LockKind::Exclusive)?;
         let before = self.read()?;
         let mut after = before.clone();
         let result = change(&mut after)?;
@@ -194,8 +195,9 @@ impl CatalogFiles {
         self.configurations.join(id.hex())
     }
 
-    /// Records that `user` uses an image, in addition to its other images. Call it only within [`change`](Self::change).
-    /// The file is not synced, because no container is running after a crash of the machine.
+    /// Records that `user` uses an image, in addition to its other images. Call it only within
+    /// [`change`](Self::change). The file is not synced. Losing it in a crash of the machine is harmless, because the
+    /// crash also ends the container.
     pub fn add_user(&self, user: &str, id: &Digest) -> io::Result<()> {
         let mut file = File::options();
         let mut file = file.create(true).append(true).open(self.user_path(user)?)?;
@@ -220,10 +222,12 @@ impl CatalogFiles {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue, // removed meanwhile
                 text => text?,
             };
-            let used: BTreeSet<Digest> = parse_ids(&text).collect();
+            let image_ids: BTreeSet<Digest> = parse_ids(&text).collect();
             // Skip an empty file. Either another process is writing it now, or the machine stopped during the write.
-            if let (Ok(name), false) = (entry.file_name().into_string(), used.is_empty()) {
-                users.insert(name, used);
+            if let Ok(name) = entry.file_name().into_string()
+                && !image_ids.is_empty()
+            {
+                users.insert(name, image_ids);
             }
         }
         Ok(users)
@@ -240,7 +244,7 @@ impl CatalogFiles {
     }
 }
 
-/// The images in a user's file.
+/// Parses the image ids in a user's file.
 fn parse_ids(text: &str) -> impl Iterator<Item = Digest> {
     text.lines().filter_map(|line| line.parse().ok())
 }

@@ -1,11 +1,11 @@
 //! Correction layers, which repair undescribed directories. A directory is undescribed if a layer's archive has files
 //! in the directory, but no entry for the directory itself.
 //!
-//! For example, an archive may contain `tmp/x` without `tmp`. Or it may contain `lib/x`, while a lower layer has `lib` as
-//! a link to `usr/lib`. Each layer is unpacked separately, because images share layers. So unpacking creates new `tmp`
-//! and `lib` directories, which hide the lower ones: `/tmp` would lose its mode, and `/lib` would lose its libraries.
-//! A correction is an extra layer that restores them. It is mounted directly above the faulty layer. Most images need no
-//! correction.
+//! For example, an archive may contain `tmp/x` without `tmp`. Or it may contain `lib/x`, while a lower layer has `lib`
+//! as a link to `usr/lib`. Each layer is unpacked separately, because images share layers. So unpacking creates new
+//! `tmp` and `lib` directories, which hide the lower ones: `/tmp` would lose its mode, and `/lib` would lose its
+//! libraries. A correction is an extra layer that restores the mode and the link. It is mounted directly above the
+//! faulty layer. Most images need no correction.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -17,7 +17,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use rustix::io::Errno;
 
-use crate::layer::{DEPTH_MAX, OPAQUE};
+use crate::layer::{DEPTH_MAX, OPAQUE_ATTRIBUTE};
 
 /// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS_MAX: usize = 40;
@@ -25,9 +25,11 @@ const LINKS_MAX: usize = 40;
 /// The fixes that one layer needs on top of a given stack of lower layers.
 pub(crate) struct Correction<'a> {
     /// The lower layers, the lowest first.
-    below: &'a [PathBuf],
+    lower_layers: &'a [PathBuf],
     layer: PathBuf,
     undescribed: &'a BTreeSet<PathBuf>,
+    /// The undescribed directories that hide a link, or a directory with another owner or mode. Each path comes with
+    /// the file that it hides.
     mismatches: Vec<(PathBuf, FileInfo)>,
 }
 
@@ -41,25 +43,24 @@ struct FileInfo {
 impl<'a> Correction<'a> {
     /// Returns `None` if the layer needs no correction.
     pub fn find(
-        below: &'a [PathBuf],
+        lower_layers: &'a [PathBuf],
         layer: PathBuf,
         undescribed: &'a BTreeSet<PathBuf>,
     ) -> io::Result<Option<Self>> {
         let mut mismatches: Vec<(PathBuf, FileInfo)> = Vec::new();
         for path in undescribed {
-            let is_symlink_parent = |(parent_path, lower_file): &(PathBuf, FileInfo)| {
+            let is_link_above_path = |(parent_path, lower_file): &(PathBuf, FileInfo)| {
                 lower_file.metadata.is_symlink() && path.starts_with(parent_path)
             };
-            if mismatches.iter().any(is_symlink_parent) {
+            if mismatches.iter().any(is_link_above_path) {
                 continue;
             }
-            let Some(lower_file) = look_up(below, path)? else {
+            let Some(lower_file) = look_up(lower_layers, path)? else {
                 continue;
             };
             // A later entry of the archive may have replaced this path or a parent with a link. Skip such a path, because
             // the link could lead to the node's files.
-            let in_layer =
-                look_up(std::slice::from_ref(&layer), path)?.map(|in_layer| in_layer.metadata);
+            let in_layer = look_up(std::slice::from_ref(&layer), path)?.map(|file| file.metadata);
             let Some(in_layer) = in_layer.filter(Metadata::is_dir) else {
                 continue;
             };
@@ -73,7 +74,7 @@ impl<'a> Correction<'a> {
             }
         }
         let correction = Self {
-            below,
+            lower_layers,
             layer,
             undescribed,
             mismatches,
@@ -99,7 +100,7 @@ impl<'a> Correction<'a> {
                 Some(lower_file.metadata.uid()),
                 Some(lower_file.metadata.gid()),
             )?;
-            self.copy_content(path, &resolve(self.below, path)?, output_root)?;
+            self.copy_content(path, &resolve(self.lower_layers, path)?, output_root)?;
         }
         Ok(())
     }
@@ -136,7 +137,7 @@ impl<'a> Correction<'a> {
         let template = if is_described {
             in_layer
         } else {
-            look_up(self.below, path)?.or(in_layer)
+            look_up(self.lower_layers, path)?.or(in_layer)
         };
         let (mode, uid, gid) = match template {
             Some(FileInfo { metadata, .. }) if metadata.is_dir() => {
@@ -178,7 +179,7 @@ impl<'a> Correction<'a> {
             if is_opaque(&entry.path())? {
                 setxattr(
                     output_root.join(&target_path),
-                    OPAQUE,
+                    OPAQUE_ATTRIBUTE,
                     b"y",
                     XattrFlags::empty(),
                 )?;
@@ -188,8 +189,8 @@ impl<'a> Correction<'a> {
     }
 }
 
-/// Looks up a directory or a link in a stack of layers. `stack` has the lowest layer first. Returns `None` if a parent in
-/// the path is a link.
+/// Looks up a directory or a link in a stack of layers. `stack` has the lowest layer first. Returns `None` if the path
+/// is neither a directory nor a link, or if one of its parents is a link.
 fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
     let mut directories: Vec<PathBuf> = stack.iter().rev().cloned().collect();
     let depth = path.components().count();
@@ -218,19 +219,20 @@ fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
         }
         directories = subdirectories;
     }
-    let top = directories.into_iter().next();
-    top.map(|disk_path| {
-        fs::symlink_metadata(&disk_path).map(|metadata| FileInfo {
-            disk_path,
-            metadata,
+    let topmost = directories.into_iter().next();
+    topmost
+        .map(|disk_path| {
+            fs::symlink_metadata(&disk_path).map(|metadata| FileInfo {
+                disk_path,
+                metadata,
+            })
         })
-    })
-    .transpose()
+        .transpose()
 }
 
 fn is_opaque(directory: &Path) -> io::Result<bool> {
     let mut value = [0; 1];
-    match getxattr(directory, OPAQUE, &mut value) {
+    match getxattr(directory, OPAQUE_ATTRIBUTE, &mut value) {
         Ok(_) => Ok(value == *b"y"),
         Err(Errno::NODATA | Errno::NOTSUP | Errno::RANGE) => Ok(false),
         Err(error) => Err(error.into()),
@@ -239,13 +241,13 @@ fn is_opaque(directory: &Path) -> io::Result<bool> {
 
 /// Resolves the links of a path in a stack of layers. Missing components count as directories.
 fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
-    let parts = |path: &Path| -> Vec<OsString> {
+    let reversed_parts = |path: &Path| -> Vec<OsString> {
         path.components()
             .rev()
             .map(|part| part.as_os_str().to_owned())
             .collect()
     };
-    let (mut pending, mut resolved, mut links) = (parts(path), PathBuf::new(), 0);
+    let (mut pending, mut resolved, mut link_count) = (reversed_parts(path), PathBuf::new(), 0);
     while let Some(part) = pending.pop() {
         match Path::new(&part).components().next() {
             Some(Component::ParentDir) => {
@@ -257,12 +259,12 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
         }
         if let Some(found) = look_up(stack, &resolved)?.filter(|found| found.metadata.is_symlink())
         {
-            links += 1;
-            if links > LINKS_MAX {
+            link_count += 1;
+            if link_count > LINKS_MAX {
                 return Err(Errno::LOOP.into());
             }
             resolved.pop();
-            pending.extend(parts(&fs::read_link(found.disk_path)?));
+            pending.extend(reversed_parts(&fs::read_link(found.disk_path)?));
         }
     }
     Ok(resolved)
@@ -272,36 +274,37 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
 mod tests {
     use super::*;
 
-    /// Creates the folders `node`, `below`, `layer` and `to`, and the file `node/folder/secret`.
-    fn folders(root: &Path) -> [PathBuf; 4] {
-        let all = ["node", "below", "layer", "to"].map(|name| root.join(name));
-        for folder in &all {
+    /// Creates the folders `node` (the node's own files), `below` (a lower layer), `layer` and `output`, and the file
+    /// `node/folder/secret`.
+    fn make_folders(root: &Path) -> [PathBuf; 4] {
+        let paths = ["node", "below", "layer", "output"].map(|name| root.join(name));
+        for folder in &paths {
             fs::create_dir(folder).unwrap();
         }
-        fs::create_dir(all[0].join("folder")).unwrap();
-        fs::write(all[0].join("folder/secret"), "").unwrap();
-        all
+        fs::create_dir(paths[0].join("folder")).unwrap();
+        fs::write(paths[0].join("folder/secret"), "").unwrap();
+        paths
     }
 
     #[test]
     fn a_link_that_replaces_a_directory_does_not_expose_the_nodes_files() {
         let root = tempfile::tempdir().unwrap();
-        let [node, below, layer, _] = folders(root.path());
+        let [node, below, layer, _] = make_folders(root.path());
         symlink("/loot", below.join("a")).unwrap();
         symlink(node.join("folder"), layer.join("a")).unwrap();
         fs::create_dir(below.join("b")).unwrap();
         symlink("/loot", below.join("b/folder")).unwrap();
         symlink(&node, layer.join("b")).unwrap();
         let undescribed = BTreeSet::from(["a", "b/folder"].map(PathBuf::from));
-        let below = [below];
-        let correction = Correction::find(&below, layer, &undescribed).unwrap();
+        let lower_layers = [below];
+        let correction = Correction::find(&lower_layers, layer, &undescribed).unwrap();
         assert!(correction.is_none());
     }
 
     #[test]
     fn a_correction_does_not_write_through_a_link_of_the_image() {
         let root = tempfile::tempdir().unwrap();
-        let [node, below, layer, to] = folders(root.path());
+        let [node, below, layer, output] = make_folders(root.path());
         for (name, target) in [("a", "/t"), ("b", "/t/out/folder")] {
             symlink(target, below.join(name)).unwrap();
             fs::create_dir(layer.join(name)).unwrap();
@@ -309,9 +312,9 @@ mod tests {
         symlink(&node, layer.join("a/out")).unwrap();
         fs::write(layer.join("b/planted"), "").unwrap();
         let undescribed = BTreeSet::from(["a", "b"].map(PathBuf::from));
-        let below = [below];
-        let correction = Correction::find(&below, layer, &undescribed).unwrap();
-        correction.unwrap().write(&to).unwrap_err();
+        let lower_layers = [below];
+        let correction = Correction::find(&lower_layers, layer, &undescribed).unwrap();
+        correction.unwrap().write(&output).unwrap_err();
         assert!(!node.join("folder/planted").exists());
     }
 }

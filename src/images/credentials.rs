@@ -25,7 +25,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// The time limit for a credential helper, which may query a keyring or a cloud service.
 const HELPER_SECONDS_MAX: u64 = 30;
 /// The key for Docker Hub in Docker's configuration files.
-const HUB_KEY: &str = "https://index.docker.io/v1/";
+const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 
 /// Logins for registries, in the order in which they are tried. The default value has no logins, so pulls are anonymous.
 #[derive(Clone, Default)]
@@ -78,6 +78,7 @@ pub enum CredentialsError {
     },
 }
 
+/// The content of Docker's `config.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct File {
@@ -89,6 +90,7 @@ struct File {
     cred_helpers: BTreeMap<String, String>,
 }
 
+/// The entry for one registry in `auths`.
 #[derive(Deserialize)]
 struct Auth {
     /// `USER:PASSWORD` in base64.
@@ -107,16 +109,16 @@ struct Auth {
 impl Credentials {
     /// Parses the content of a Secret of type `kubernetes.io/dockerconfigjson` (key `.dockerconfigjson`) or
     /// `kubernetes.io/dockercfg` (key `.dockercfg`). Helpers that the Secret names are ignored.
-    pub fn of_secret(content: &[u8]) -> Result<Self, CredentialsError> {
-        let file = Self::parse_config(content)?;
+    pub fn from_secret(content: &[u8]) -> Result<Self, CredentialsError> {
+        let parsed = Self::parse_config(content)?;
         Ok(Self {
             helpers: BTreeMap::new(),
-            ..file
+            ..parsed
         })
     }
 
     /// Reads a file like `~/.docker/config.json`, including its helpers. Returns no logins if the file does not exist.
-    pub fn of_docker(path: &Path) -> Result<Self, CredentialsError> {
+    pub fn from_docker_config(path: &Path) -> Result<Self, CredentialsError> {
         match std::fs::read(path) {
             Ok(content) => Self::parse_config(&content),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
@@ -127,7 +129,7 @@ impl Credentials {
         }
     }
 
-    /// Adds other logins, which are tried after these.
+    /// Adds the logins and helpers of `others`. Among equally specific logins, those of `self` are tried first.
     #[must_use]
     pub fn and(mut self, others: Self) -> Self {
         self.logins_by_pattern.extend(others.logins_by_pattern);
@@ -143,6 +145,7 @@ impl Credentials {
             CredentialsError::Format(format!("line {}, column {}", error.line(), error.column()))
         };
         let json: serde_json::Value = serde_json::from_slice(content).map_err(malformed)?;
+        // The legacy format (`.dockercfg`) has the entries of `auths` at the top level.
         let is_legacy_format = !["auths", "credsStore", "credHelpers"]
             .iter()
             .any(|key| json.get(key).is_some());
@@ -224,6 +227,7 @@ impl Credentials {
 }
 
 impl Auth {
+    /// Converts the entry to a login. `key` is the entry's key in `auths`, and is only used in errors.
     fn login(self, key: &str) -> Result<Option<Login>, CredentialsError> {
         if !self.registrytoken.is_empty() {
             return Ok(Some(Login::Token(self.registrytoken)));
@@ -258,7 +262,8 @@ impl Auth {
     }
 }
 
-/// The registries for which a login is valid, in the kubelet's format: `registry.example:5000/path`, also `*.example`.
+/// The registries for which a login is valid, in the kubelet's format: for example `registry.example:5000/path` or
+/// `*.example`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pattern {
     host: String,
@@ -289,8 +294,8 @@ impl Pattern {
         let (host, port) = split_port(&self.host);
         let registry = registry.to_ascii_lowercase();
         let (actual_host, actual_port) = split_port(&registry);
-        let labels = |host: &str| host.split('.').map(str::to_owned).collect::<Vec<_>>();
-        let (labels, actual_labels) = (labels(host), labels(actual_host));
+        let split_labels = |host: &str| host.split('.').map(str::to_owned).collect::<Vec<_>>();
+        let (labels, actual_labels) = (split_labels(host), split_labels(actual_host));
         let path = self.path.as_str();
         let is_under_path = repository
             .strip_prefix(path)
@@ -304,11 +309,15 @@ impl Pattern {
             && is_under_path
     }
 
+    /// A sort key that is greater for a more specific pattern. The path's length counts most, then whether the host has
+    /// no wildcard, then the host's length.
     fn specificity(&self) -> (usize, bool, usize) {
         (self.path.len(), !self.host.contains('*'), self.host.len())
     }
 }
 
+/// Splits `host:port` into the host and `:port` (empty if there is no port). Colons within `[…]` are part of an IPv6
+/// address.
 fn split_port(host: &str) -> (&str, &str) {
     let colon = host.rfind(':').filter(|at| !host[*at..].contains(']'));
     host.split_at(colon.unwrap_or(host.len()))
@@ -349,7 +358,7 @@ async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, Strin
         .spawn()
         .map_err(|error| format!("docker-credential-{helper} does not start: {error}"))?;
     let key = if registry == DOCKER_HUB {
-        HUB_KEY
+        DOCKER_HUB_KEY
     } else {
         registry
     };

@@ -1,4 +1,4 @@
-//! Docker's `config.json`, and the credential helpers that it names.
+//! Tests the reading of Docker's `config.json`, and the credential helpers that it names.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -34,7 +34,7 @@ fn password(user: &str, password: &str) -> Login {
 fn load_config(content: &Value) -> Result<Credentials, CredentialsError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), content.to_string()).unwrap();
-    Credentials::of_docker(file.path())
+    Credentials::from_docker_config(file.path())
 }
 
 #[tokio::test]
@@ -68,9 +68,9 @@ async fn the_most_specific_login_of_a_file_comes_first() {
 #[tokio::test]
 async fn a_missing_file_is_accepted_and_errors_do_not_show_passwords() {
     let folder = TempDir::new().unwrap();
-    let anonymous = Credentials::of_docker(&folder.path().join("config.json")).unwrap();
+    let anonymous = Credentials::from_docker_config(&folder.path().join("config.json")).unwrap();
     assert!(anonymous.logins("a.example", "app").await.is_empty());
-    let unreadable = Credentials::of_docker(folder.path());
+    let unreadable = Credentials::from_docker_config(folder.path());
     assert!(matches!(unreadable, Err(CredentialsError::File { .. })));
     for login in [json!("hunter2"), json!({"auth": "hunter2"})] {
         let error = load_config(&json!({"auths": {"a.example": login}})).unwrap_err();
@@ -87,28 +87,28 @@ fn helpers_are_run_for_the_nodes_config_but_not_for_secrets() {
         fs::write(&helper, HELPER).unwrap();
         fs::set_permissions(&helper, fs::Permissions::from_mode(0o755)).unwrap();
     }
-    let mut test = Command::new(std::env::current_exe().unwrap());
-    test.args(["--ignored", "--nocapture", "with_helpers_in_the_path"]);
-    let output = run(test.env("PATH", folder.path()));
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    child.args(["--ignored", "--nocapture", "with_helpers_in_the_path"]);
+    let output = run(child.env("PATH", folder.path()));
     assert!(output.contains("1 passed"), "{output}");
 }
 
 #[tokio::test]
 #[ignore = "the test above runs this test in a child process"]
 async fn with_helpers_in_the_path() {
-    let file = json!({
+    let config = json!({
         "auths": {"both.example": {"username": "file", "password": "1"}},
         "credsStore": "store",
         "credHelpers": {"cloud.example": "cloud", "missing.example": "missing"},
     });
-    let credentials = load_config(&file).unwrap();
-    let both = vec![password("file", "1"), password("store", "both.example")];
-    let hub = password("store", "https://index.docker.io/v1/");
+    let credentials = load_config(&config).unwrap();
+    let file_and_helper_logins = vec![password("file", "1"), password("store", "both.example")];
+    let hub_login = password("store", "https://index.docker.io/v1/");
     for (registry, expected) in [
         ("cloud.example", vec![password("cloud", "cloud.example")]),
         ("other.example", vec![password("store", "other.example")]),
-        ("both.example", both),
-        ("docker.io", vec![hub]),
+        ("both.example", file_and_helper_logins),
+        ("docker.io", vec![hub_login]),
         ("token.example", vec![Login::Identity("identity".into())]),
         ("unknown.example", vec![]),
         ("locked.example", vec![]),
@@ -118,7 +118,7 @@ async fn with_helpers_in_the_path() {
         let logins = credentials.logins(registry, "app").await;
         assert!(logins == expected, "{registry}");
     }
-    let secret = Credentials::of_secret(file.to_string().as_bytes()).unwrap();
+    let secret = Credentials::from_secret(config.to_string().as_bytes()).unwrap();
     assert!(secret.logins("cloud.example", "app").await.is_empty());
     let logins = secret.and(credentials).logins("cloud.example", "app").await;
     assert!(logins == [password("cloud", "cloud.example")]);

@@ -30,14 +30,15 @@ impl Digest {
         self.0.split_once(':').map_or("", |(_, hex)| hex)
     }
 
-    /// `sha256:…`.
+    /// The whole digest, such as `sha256:…`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    fn algorithm(text: &str) -> Option<(&'static Algorithm, &str)> {
-        let (name, hex) = text.split_once(':')?;
-        match name {
+    /// Splits `ALGORITHM:HEX` into its parts. Returns `None` if the algorithm is unknown.
+    fn split_algorithm(text: &str) -> Option<(&'static Algorithm, &str)> {
+        let (algorithm_name, hex) = text.split_once(':')?;
+        match algorithm_name {
             "sha256" => Some((&SHA256, hex)),
             "sha512" => Some((&SHA512, hex)),
             _ => None,
@@ -50,11 +51,11 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
         let is_hex = |hex: &str| hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        let is_valid = Self::algorithm(text)
-            .is_some_and(|(kind, hex)| hex.len() == kind.output_len() * 2 && is_hex(hex));
+        let is_valid = Self::split_algorithm(text)
+            .is_some_and(|(algorithm, hex)| hex.len() == algorithm.output_len() * 2 && is_hex(hex));
         is_valid.then(|| Self(text.to_owned())).ok_or_else(|| {
-            let start: String = text.chars().take(100).collect();
-            DigestError(start)
+            let truncated: String = text.chars().take(100).collect();
+            DigestError(truncated)
         })
     }
 }
@@ -82,14 +83,14 @@ impl fmt::Display for Digest {
 /// Hashes content that comes in pieces.
 #[derive(Clone)]
 pub(crate) struct Hasher {
-    name: &'static str,
+    algorithm_name: &'static str,
     context: Context,
 }
 
 impl Hasher {
     pub fn sha256() -> Self {
         Self {
-            name: "sha256",
+            algorithm_name: "sha256",
             context: Context::new(&SHA256),
         }
     }
@@ -98,7 +99,7 @@ impl Hasher {
     pub fn with_algorithm_of(digest: &Digest) -> Self {
         if digest.as_str().starts_with("sha512") {
             return Self {
-                name: "sha512",
+                algorithm_name: "sha512",
                 context: Context::new(&SHA512),
             };
         }
@@ -111,7 +112,7 @@ impl Hasher {
 
     pub fn finish(self) -> Digest {
         use fmt::Write;
-        let mut text = format!("{}:", self.name);
+        let mut text = format!("{}:", self.algorithm_name);
         for byte in self.context.finish().as_ref() {
             write!(text, "{byte:02x}").expect("writing to a String cannot fail");
         }
@@ -127,9 +128,9 @@ mod tests {
     fn digests_match_known_test_vectors() {
         let empty = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(Digest::of(b"").as_str(), empty);
-        let long = format!("sha512:{}", "0".repeat(128)).parse().unwrap();
+        let sha512 = format!("sha512:{}", "0".repeat(128)).parse().unwrap();
         assert!(
-            Hasher::with_algorithm_of(&long)
+            Hasher::with_algorithm_of(&sha512)
                 .finish()
                 .as_str()
                 .starts_with("sha512:cf83e1357eefb8bd")
@@ -140,8 +141,16 @@ mod tests {
     fn malformed_digests_and_path_traversal_are_refused() {
         let short = format!("sha256:{}", "a".repeat(63));
         let upper = format!("sha256:{}", "A".repeat(64));
-        let dots = format!("sha256:{}", "../".repeat(22));
-        for text in ["", "sha256:", "sha1:da39a3", &short, &upper, &dots[..71]] {
+        let traversal = format!("sha256:{}", "../".repeat(22));
+        // 71 characters is the length of a valid digest.
+        for text in [
+            "",
+            "sha256:",
+            "sha1:da39a3",
+            &short,
+            &upper,
+            &traversal[..71],
+        ] {
             assert!(text.parse::<Digest>().is_err(), "{text}");
         }
     }

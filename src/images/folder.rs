@@ -17,18 +17,18 @@ use rustix::fs::{OFlags, lgetxattr, llistxattr};
 use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
-use crate::layer::{FreeSpace, unpack_plain};
+use crate::layer::{FreeSpace, unpack_uncompressed};
 
-/// zstd's fastest regular level: the archive must leave the machine within seconds.
+/// zstd's fastest regular level, because the archive must be sent to the other machine within seconds.
 const COMPRESSION_LEVEL: i32 = 1;
 /// Linux's limit for the list of extended attribute names, and for one value.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Writes an archive of everything in a folder. The folder must not change while it is packed.
-pub fn pack_folder(folder: &Path, to: impl Write) -> io::Result<()> {
+pub fn pack_folder(folder: &Path, writer: impl Write) -> io::Result<()> {
     let mut packer = Packer {
         folder,
-        archive: Builder::new(zstd::Encoder::new(to, COMPRESSION_LEVEL)?),
+        archive: Builder::new(zstd::Encoder::new(writer, COMPRESSION_LEVEL)?),
         hard_links: BTreeMap::new(),
     };
     let mut pending = vec![PathBuf::from(".")];
@@ -45,18 +45,23 @@ pub fn pack_folder(folder: &Path, to: impl Write) -> io::Result<()> {
 /// Unpacks an archive from [`pack_folder`] into an empty folder, and syncs the folder to the disk. Fails if the archive
 /// is truncated or the disk is too small. After a failure the folder is unusable. Set `may_fill_disk` if nothing else
 /// uses the folder's disk.
-pub fn unpack_folder(from: impl BufRead, to: &Path, may_fill_disk: bool) -> io::Result<()> {
+pub fn unpack_folder(
+    reader: impl BufRead,
+    destination: &Path,
+    may_fill_disk: bool,
+) -> io::Result<()> {
     let to_io_error = |error: crate::layer::LayerError| io::Error::other(error.to_string());
-    let mut decoder = zstd::Decoder::with_buffer(from)?;
+    let mut decoder = zstd::Decoder::with_buffer(reader)?;
     let space = if may_fill_disk {
         FreeSpace::unlimited()
     } else {
-        FreeSpace::of(to).map_err(to_io_error)?
+        FreeSpace::of(destination).map_err(to_io_error)?
     };
-    unpack_plain(&mut decoder, to, space, false).map_err(to_io_error)?;
+    let has_whiteouts = false;
+    unpack_uncompressed(&mut decoder, destination, space, has_whiteouts).map_err(to_io_error)?;
     // Read the stream to its end, to detect truncation.
     io::copy(&mut decoder, &mut io::sink())?;
-    rustix::fs::syncfs(File::open(to)?)?;
+    rustix::fs::syncfs(File::open(destination)?)?;
     Ok(())
 }
 
@@ -142,7 +147,7 @@ impl<W: Write> Packer<'_, W> {
             records.push(("mtime".to_owned(), time.into_bytes()));
         }
         if !metadata.is_symlink() {
-            for (name, value) in attributes(full_path)? {
+            for (name, value) in read_xattrs(full_path)? {
                 let name = name.into_string().map_err(|name| {
                     let message =
                         format!("the name of its attribute {} is not UTF-8", name.display());
@@ -158,7 +163,7 @@ impl<W: Write> Packer<'_, W> {
 
 /// Reads all extended attributes of a file. Machine-specific attributes, such as SELinux labels, are dropped later,
 /// during unpacking.
-fn attributes(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
+fn read_xattrs(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
     let length = match llistxattr(full_path, &mut names[..]) {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
@@ -186,7 +191,7 @@ mod tests {
 
     /// The content and metadata that must survive packing, by path.
     fn snapshot(folder: &Path) -> BTreeMap<PathBuf, String> {
-        let mut all = BTreeMap::new();
+        let mut descriptions = BTreeMap::new();
         let mut pending = vec![folder.to_owned()];
         while let Some(path) = pending.pop() {
             let metadata = fs::symlink_metadata(&path).unwrap();
@@ -206,87 +211,87 @@ mod tests {
             let attributes = if metadata.is_symlink() {
                 Vec::new()
             } else {
-                attributes(&path).unwrap()
+                read_xattrs(&path).unwrap()
             };
-            let links = if metadata.is_dir() {
+            let link_count = if metadata.is_dir() {
                 0
             } else {
                 metadata.nlink()
             };
             let text = format!(
-                "{:o} {}:{} {}.{} {links} {attributes:?} {content}",
+                "{:o} {}:{} {}.{} {link_count} {attributes:?} {content}",
                 metadata.mode(),
                 metadata.uid(),
                 metadata.gid(),
                 metadata.mtime(),
                 metadata.mtime_nsec(),
             );
-            all.insert(path.strip_prefix(folder).unwrap().to_owned(), text);
+            descriptions.insert(path.strip_prefix(folder).unwrap().to_owned(), text);
         }
-        all
+        descriptions
     }
 
-    fn pack_and_unpack(from: &Path, to: &Path) -> io::Result<Vec<u8>> {
+    fn pack_and_unpack(source: &Path, destination: &Path) -> io::Result<Vec<u8>> {
         let mut packed = Vec::new();
-        pack_folder(from, &mut packed)?;
-        fs::create_dir(to)?;
-        unpack_folder(&packed[..], to, false)?;
+        pack_folder(source, &mut packed)?;
+        fs::create_dir(destination)?;
+        unpack_folder(&packed[..], destination, false)?;
         Ok(packed)
     }
 
     #[test]
     fn a_folder_is_unchanged_after_packing_and_unpacking() {
         let dir = tempfile::tempdir().unwrap();
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
-        let long = format!("{}/{}", "d".repeat(120), "f".repeat(200));
-        fs::create_dir_all(from.join("empty")).unwrap();
-        fs::create_dir_all(from.join(&long).parent().unwrap()).unwrap();
-        fs::write(from.join(&long), "far away").unwrap();
-        fs::write(from.join("table"), "rows").unwrap();
-        fs::write(from.join(".wh.table"), "no whiteout").unwrap();
-        fs::write(from.join("a\nname"), "").unwrap();
-        fs::hard_link(from.join("table"), from.join("same")).unwrap();
-        symlink("../../etc//passwd", from.join("out")).unwrap();
-        symlink("/".repeat(150), from.join("root")).unwrap();
-        mknodat(CWD, from.join("pipe"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+        let (source, destination) = (dir.path().join("from"), dir.path().join("to"));
+        let long_path = format!("{}/{}", "d".repeat(120), "f".repeat(200));
+        fs::create_dir_all(source.join("empty")).unwrap();
+        fs::create_dir_all(source.join(&long_path).parent().unwrap()).unwrap();
+        fs::write(source.join(&long_path), "far away").unwrap();
+        fs::write(source.join("table"), "rows").unwrap();
+        fs::write(source.join(".wh.table"), "an ordinary file, not a whiteout").unwrap();
+        fs::write(source.join("a\nname"), "").unwrap();
+        fs::hard_link(source.join("table"), source.join("same")).unwrap();
+        symlink("../../etc//passwd", source.join("out")).unwrap();
+        symlink("/".repeat(150), source.join("root")).unwrap();
+        mknodat(CWD, source.join("pipe"), FileType::Fifo, Mode::RUSR, 0).unwrap();
         let value = b"binary\n\0value";
-        setxattr(from.join("table"), "user.a", value, XattrFlags::empty()).unwrap();
-        fs::set_permissions(from.join("table"), fs::Permissions::from_mode(0o4640)).unwrap();
-        chown(from.join("empty"), Some(999), Some(4_000_000_000)).unwrap();
-        fs::set_permissions(&from, fs::Permissions::from_mode(0o1770)).unwrap();
-        pack_and_unpack(&from, &to).unwrap();
-        assert_eq!(snapshot(&to), snapshot(&from));
+        setxattr(source.join("table"), "user.a", value, XattrFlags::empty()).unwrap();
+        fs::set_permissions(source.join("table"), fs::Permissions::from_mode(0o4640)).unwrap();
+        chown(source.join("empty"), Some(999), Some(4_000_000_000)).unwrap();
+        fs::set_permissions(&source, fs::Permissions::from_mode(0o1770)).unwrap();
+        pack_and_unpack(&source, &destination).unwrap();
+        assert_eq!(snapshot(&destination), snapshot(&source));
     }
 
     #[test]
     fn holes_are_kept_and_sockets_are_left_out() {
         let dir = tempfile::tempdir().unwrap();
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
-        fs::create_dir(&from).unwrap();
-        let sparse = File::create(from.join("sparse")).unwrap();
+        let (source, destination) = (dir.path().join("from"), dir.path().join("to"));
+        fs::create_dir(&source).unwrap();
+        let sparse = File::create(source.join("sparse")).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&sparse, b"end", 64 << 20).unwrap();
-        mknodat(CWD, from.join("socket"), FileType::Socket, Mode::RUSR, 0).unwrap();
-        let packed = pack_and_unpack(&from, &to).unwrap();
+        mknodat(CWD, source.join("socket"), FileType::Socket, Mode::RUSR, 0).unwrap();
+        let packed = pack_and_unpack(&source, &destination).unwrap();
         assert!(packed.len() < 1 << 10, "{} bytes", packed.len());
-        let metadata = fs::metadata(to.join("sparse")).unwrap();
+        let metadata = fs::metadata(destination.join("sparse")).unwrap();
         assert_eq!(metadata.len(), (64 << 20) + 3);
         assert!(metadata.blocks() < 1 << 10, "{} blocks", metadata.blocks());
-        let content = fs::read(to.join("sparse")).unwrap();
+        let content = fs::read(destination.join("sparse")).unwrap();
         assert!(content.ends_with(b"\0end"));
-        assert!(!to.join("socket").exists());
+        assert!(!destination.join("socket").exists());
     }
 
     #[test]
     fn a_truncated_archive_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
-        fs::create_dir(&from).unwrap();
-        fs::write(from.join("table"), "rows".repeat(1_000)).unwrap();
-        let packed = pack_and_unpack(&from, &to).unwrap();
+        let (source, destination) = (dir.path().join("from"), dir.path().join("to"));
+        fs::create_dir(&source).unwrap();
+        fs::write(source.join("table"), "rows".repeat(1_000)).unwrap();
+        let packed = pack_and_unpack(&source, &destination).unwrap();
         for (number, length) in [0, 20, packed.len() - 1].into_iter().enumerate() {
-            let to = dir.path().join(number.to_string());
-            fs::create_dir(&to).unwrap();
-            let unpacked = unpack_folder(&packed[..length], &to, true);
+            let destination = dir.path().join(number.to_string());
+            fs::create_dir(&destination).unwrap();
+            let unpacked = unpack_folder(&packed[..length], &destination, true);
             assert!(unpacked.is_err(), "{length} of {} bytes", packed.len());
         }
     }
@@ -294,8 +299,8 @@ mod tests {
     #[test]
     fn no_entry_is_unpacked_outside_the_folder() {
         let dir = tempfile::tempdir().unwrap();
-        let (to, host) = (dir.path().join("to"), dir.path().join("host"));
-        fs::create_dir(&to).unwrap();
+        let (destination, host) = (dir.path().join("to"), dir.path().join("host"));
+        fs::create_dir(&destination).unwrap();
         fs::create_dir(&host).unwrap();
         let mut archive = Builder::new(zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL).unwrap());
         let mut add = |path: &str, kind, target: Option<&Path>| {
@@ -314,7 +319,7 @@ mod tests {
         add("link/file", EntryType::Regular, None);
         add("../host/file", EntryType::Regular, None);
         let packed = archive.into_inner().unwrap().finish().unwrap();
-        let error = unpack_folder(&packed[..], &to, false)
+        let error = unpack_folder(&packed[..], &destination, false)
             .unwrap_err()
             .to_string();
         assert!(error.contains("leads out"), "{error}");

@@ -21,8 +21,8 @@ pub struct Limits {
     pub high_percent: u8,
     /// Collection stops when disk usage has fallen to this percentage.
     pub low_percent: u8,
-    /// An image stays for at least this time after its last use.
-    pub unused_min: Duration,
+    /// An image is kept for at least this long after its last use.
+    pub unused_duration_min: Duration,
 }
 
 impl Default for Limits {
@@ -30,20 +30,20 @@ impl Default for Limits {
         Self {
             high_percent: 85,
             low_percent: 80,
-            unused_min: Duration::from_secs(120),
+            unused_duration_min: Duration::from_secs(120),
         }
     }
 }
 
 /// The result of a garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct CollectionReport {
     /// The names of the removed images, or their ids if they had no name.
     pub removed: Vec<String>,
     /// The disk usage after the collection, in percent.
     pub percent: u8,
     /// Whether the disk is still too full, because all remaining images are in use, recently used or imported.
-    pub is_stuck: bool,
+    pub is_still_full: bool,
 }
 
 /// Why an image was not removed.
@@ -67,34 +67,34 @@ pub enum RemoveError {
 
 impl ImageStore {
     /// Finds an image and protects it from removal until [`release`](Self::release) is called for `user`, even across
-    /// reboots. `user` must be a valid file name, ideally a container's id with its node's name. A user may acquire
-    /// several images.
+    /// reboots. `user` must be a valid file name, ideally made of a container's id and its node's name. A user may
+    /// acquire several images.
     pub fn acquire(&self, name: &str, user: &str) -> Result<Option<Image>, StoreError> {
         let acquire = || {
             self.catalog_files.change(|catalog| {
-                let Some((id, stored)) = self.lookup(catalog, name) else {
+                let Some((id, stored)) = self.lookup_complete(catalog, name) else {
                     return Ok(None);
                 };
                 self.catalog_files.add_user(user, &id)?;
                 self.catalog_files.touch(&id)?;
-                self.image(catalog, &id, stored).map(Some)
+                self.load_image(catalog, &id, stored).map(Some)
             })
         };
-        acquire().map_err(|error| self.failure(error))
+        acquire().map_err(|error| self.store_error(error))
     }
 
     /// Releases all images of a user.
     pub fn release(&self, user: &str) -> Result<(), StoreError> {
         self.catalog_files
             .remove_user(user)
-            .map_err(|error| self.failure(error))
+            .map_err(|error| self.store_error(error))
     }
 
     /// Lists all users with their images, so that the caller can release users that no longer exist.
     pub fn users(&self) -> Result<BTreeMap<String, BTreeSet<ImageId>>, StoreError> {
         self.catalog_files
             .users()
-            .map_err(|error| self.failure(error))
+            .map_err(|error| self.store_error(error))
     }
 
     /// Removes an image's name. If the image has no other name, removes the image too. If `name` is an id, removes the
@@ -121,7 +121,7 @@ impl ImageStore {
                     .catalog_files
                     .users()?
                     .into_iter()
-                    .filter(|(_, used)| used.contains(&id));
+                    .filter(|(_, used_ids)| used_ids.contains(&id));
                 let users: Vec<String> = users.map(|(user, _)| user).collect();
                 if !users.is_empty() {
                     return Ok(Err(RemoveError::InUse {
@@ -133,57 +133,59 @@ impl ImageStore {
                 Ok(Ok(()))
             })
         };
-        let removed = remove().map_err(|error| self.failure(error))?;
-        self.sweep().map_err(|error| self.failure(error))?;
+        let removed = remove().map_err(|error| self.store_error(error))?;
+        self.sweep().map_err(|error| self.store_error(error))?;
         removed
     }
 
     /// Removes the leftovers of interrupted pulls and removals. If the disk is too full, also removes unused images, the
     /// least recently used first. Imported images are never removed. Call it periodically, on a thread that may block.
-    pub fn collect(&self, limits: Limits, now: SystemTime) -> Result<Collected, StoreError> {
+    pub fn collect(&self, limits: Limits, now: SystemTime) -> Result<CollectionReport, StoreError> {
         let collect = || {
             self.layers.sync()?;
             self.sweep()?;
-            let mut collected = Collected {
+            let mut report = CollectionReport {
                 percent: self.percent_used()?,
-                ..Collected::default()
+                ..CollectionReport::default()
             };
-            if collected.percent < limits.high_percent {
-                return Ok(collected);
+            if report.percent < limits.high_percent {
+                return Ok(report);
             }
-            while collected.percent > limits.low_percent {
-                let Some(names) = self.remove_least_recently_used(limits.unused_min, now)? else {
-                    collected.is_stuck = true;
+            while report.percent > limits.low_percent {
+                let Some(names) =
+                    self.remove_least_recently_used(limits.unused_duration_min, now)?
+                else {
+                    report.is_still_full = true;
                     break;
                 };
-                collected.removed.extend(names);
+                report.removed.extend(names);
                 self.sweep()?;
-                collected.percent = self.percent_used()?;
+                report.percent = self.percent_used()?;
             }
-            Ok(collected)
+            Ok(report)
         };
-        collect().map_err(|error| self.failure(error))
+        collect().map_err(|error| self.store_error(error))
     }
 
     /// Removes the least recently used image and returns its names; `None` if there is nothing to remove.
     fn remove_least_recently_used(
         &self,
-        unused_min: Duration,
+        unused_duration_min: Duration,
         now: SystemTime,
     ) -> io::Result<Option<Vec<String>>> {
         self.catalog_files.change(|catalog| {
             let users = self.catalog_files.users()?;
-            let used: BTreeSet<&Digest> = users.values().flatten().collect();
+            let used_ids: BTreeSet<&Digest> = users.values().flatten().collect();
             let mut oldest: Option<(SystemTime, Digest)> = None;
             for (id, image) in &catalog.images {
-                if used.contains(id) || image.origin == Origin::Archive {
+                if used_ids.contains(id) || image.origin == Origin::Archive {
                     continue;
                 }
                 let last_use = self.catalog_files.last_use(id)?;
                 let is_old = now
                     .duration_since(last_use)
-                    .is_ok_and(|age| age >= unused_min);
-                if is_old && oldest.as_ref().is_none_or(|(other, _)| last_use < *other) {
+                    .is_ok_and(|age| age >= unused_duration_min);
+                if is_old && oldest.as_ref().is_none_or(|(time, _)| last_use < *time) {
                     oldest = Some((last_use, id.clone()));
                 }
             }
@@ -198,6 +200,7 @@ impl ImageStore {
         })
     }
 
+    /// Removes the layers that no image needs, and unfinished or damaged layers.
     fn sweep(&self) -> io::Result<()> {
         self.layers.sweep(|| {
             let catalog = self.catalog_files.read()?;

@@ -9,17 +9,17 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::testing::registry::{PackedImage, Server};
-use crate::testing::{Mounted, Tar};
+use crate::testing::{Tar, TempMount};
 use crate::{Credentials, ImageStore, Limits, Options, Progress, RemoveError};
 
 /// Starts a registry with the images `a` to `f`. Each image has a layer that all images share, and its own layer of 1 MiB.
 fn registry() -> Server {
-    let packed = |letter: &str| {
-        let own = Tar::default().file("own", &letter.repeat(1 << 20));
-        let image = PackedImage::new(&[Tar::default().file("shared", "shared"), own]);
+    let pack_image = |letter: &str| {
+        let own_layer = Tar::default().file("own", &letter.repeat(1 << 20));
+        let image = PackedImage::new(&[Tar::default().file("shared", "shared"), own_layer]);
         (letter.to_owned(), image)
     };
-    let images = BTreeMap::from(["a", "b", "c", "d", "e", "f"].map(packed));
+    let images = BTreeMap::from(["a", "b", "c", "d", "e", "f"].map(pack_image));
     Server::start(move |request| {
         let letter = request.path.split('/').nth(2).unwrap();
         images[letter].answer(&request.path)
@@ -80,7 +80,7 @@ async fn an_image_is_removed_with_its_last_name_but_shared_layers_stay() {
 
 #[tokio::test]
 async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
-    let (registry, disk) = (registry(), Mounted::new("tmpfs", "size=16m"));
+    let (registry, disk) = (registry(), TempMount::new("tmpfs", "size=16m"));
     let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
     let name = |image: &str| format!("{}/{image}", registry.address);
     for image in ["a", "b", "c", "d", "e", "f"] {
@@ -95,24 +95,24 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
     let limits = Limits {
         high_percent: 30,
         low_percent: 25,
-        unused_min: Duration::from_secs(60),
+        unused_duration_min: Duration::from_secs(60),
     };
-    let too_early = store.collect(limits, now).unwrap();
+    let early_report = store.collect(limits, now).unwrap();
     assert!(
-        too_early.is_stuck && too_early.removed.is_empty() && too_early.percent >= 30,
-        "{too_early:?}"
+        early_report.is_still_full && early_report.removed.is_empty() && early_report.percent >= 30,
+        "{early_report:?}"
     );
     let later: SystemTime = now + Duration::from_secs(120);
-    let collected = store.collect(limits, later).unwrap();
+    let report = store.collect(limits, later).unwrap();
     assert_eq!(
-        collected.removed,
-        ["c", "d", "e"].map(|image| format!("{}:latest", name(image)))[..collected.removed.len()]
+        report.removed,
+        ["c", "d", "e"].map(|image| format!("{}:latest", name(image)))[..report.removed.len()]
     );
     assert!(
-        !collected.removed.is_empty() && !collected.is_stuck && collected.percent <= 25,
-        "{collected:?}"
+        !report.removed.is_empty() && !report.is_still_full && report.percent <= 25,
+        "{report:?}"
     );
-    let all = store
+    let zero_limits_report = store
         .collect(
             Limits {
                 high_percent: 0,
@@ -122,7 +122,7 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
             later,
         )
         .unwrap();
-    assert!(all.is_stuck, "{all:?}");
+    assert!(zero_limits_report.is_still_full, "{zero_limits_report:?}");
     let remaining = store.list().unwrap();
     assert_eq!(
         remaining
@@ -141,7 +141,7 @@ async fn layers_left_incomplete_by_a_crash_are_removed() {
     pull(&store, &name).await;
     let layers_directory = directory.path().join("layers");
     fs::create_dir_all(layers_directory.join("abc.part/fs/half")).unwrap();
-    // Simulate a machine that stopped before this layer was synced to the disk.
+    // Simulate a machine that stopped before this layer was synced to the disk: the marker names an earlier boot.
     let image = store.find(&name).unwrap().unwrap();
     let layer = image.layers[1].parent().unwrap();
     fs::write(layer.join("unsynced"), "an earlier boot").unwrap();
@@ -167,18 +167,18 @@ async fn releasing_an_image_updates_its_last_use() {
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let name = format!("{}/a", registry.address);
     pull(&store, &name).await;
-    let image = store.acquire(&name, "long").unwrap().unwrap();
+    let image = store.acquire(&name, "user").unwrap().unwrap();
     let long_ago = fs::metadata(directory.path()).unwrap().modified().unwrap()
         - Duration::from_secs(48 * 3600);
     let configuration = directory.path().join("configurations").join(image.id.hex());
     let file = fs::File::open(&configuration).unwrap();
     file.set_modified(long_ago).unwrap();
-    store.release("long").unwrap();
+    store.release("user").unwrap();
     assert!(
         file.metadata().unwrap().modified().unwrap() > long_ago + Duration::from_secs(47 * 3600)
     );
     assert!(store.users().unwrap().is_empty());
-    store.release("long").unwrap(); // releasing twice is allowed, as may happen after a crash
+    store.release("user").unwrap(); // releasing twice is allowed, as may happen after a crash
 }
 
 #[tokio::test]

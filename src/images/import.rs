@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::ImageError;
 use crate::catalog::Origin;
 use crate::digest::Digest;
-use crate::layer::{self, Archive, Kind};
+use crate::layer::{self, Archive, EntryKind};
 use crate::layers::LayerLock;
 use crate::lock::Lock;
 use crate::manifest::{self, Document, ImageDescription};
@@ -24,7 +24,7 @@ use crate::platform::Platform;
 use crate::specification::Descriptor;
 use crate::store::{Image, ImageStore};
 
-/// Largest manifest, index or configuration.
+/// The maximum size of a document, which is a manifest, an index or a configuration.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 /// The maximum total size of these documents in one archive.
 const TOTAL_DOCUMENT_BYTES_MAX: u64 = 64 << 20;
@@ -35,7 +35,7 @@ const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
 /// The annotation with a tag or a full name, as podman and skopeo write it.
 const REFERENCE_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
-/// The files of an archive other than its layers, by path.
+/// The JSON files of an archive, by path.
 #[derive(Default)]
 struct Documents(BTreeMap<PathBuf, Vec<u8>>);
 
@@ -57,15 +57,16 @@ impl ImageStore {
         let mut documents = Documents::default();
         let mut locks = Vec::new();
         while let Some(entry) = archive.next().map_err(read_error)? {
-            if entry.kind != Kind::File {
-                continue; // `docker save` writes a link for a layer that it has written already
+            if entry.kind != EntryKind::File {
+                continue; // links can be skipped: `docker save` uses them only to repeat an earlier layer
             }
             let mut content = BufReader::new(&mut archive);
-            let start = content.fill_buf().map_err(read_error)?;
-            if is_document(start) {
+            let first_bytes = content.fill_buf().map_err(read_error)?;
+            if is_document(first_bytes) {
                 documents.add(entry.path, content)?;
-            } else if is_layer(start) {
-                locks.push(self.import_layer(content)?.1);
+            } else if is_layer(first_bytes) {
+                let (_, lock) = self.import_layer(content)?;
+                locks.push(lock);
             }
         }
         let mut images = documents.images(&self.options.platform)?;
@@ -101,7 +102,7 @@ impl ImageStore {
             match self
                 .layers
                 .wait_for_lock(layer)
-                .map_err(|error| self.failure(error))?
+                .map_err(|error| self.store_error(error))?
             {
                 LayerLock::Present(lock) => locks.push(lock),
                 _ => {
@@ -143,17 +144,19 @@ impl ImageStore {
 
     /// Unpacks a layer into the store. Returns its digest and a lock that protects it from removal.
     fn import_layer(&self, content: impl BufRead) -> Result<(Digest, Lock), ImageError> {
-        let failure = |error| ImageError::from(self.failure(error));
-        let (name, _name_lock) = self.layers.reserve_name().map_err(failure)?;
-        let part = self.layers.begin(&name).map_err(failure)?;
-        let (id, unpacked) = layer::unpack(content, &part.content())?;
-        let lock = match self.layers.wait_for_lock(&id).map_err(failure)? {
+        let store_error = |error| ImageError::from(self.store_error(error));
+        let (temporary_name, _name_lock) = self.layers.reserve_name().map_err(store_error)?;
+        let partial_layer = self.layers.begin(&temporary_name).map_err(store_error)?;
+        let (id, summary) = layer::unpack(content, &partial_layer.content())?;
+        let lock = match self.layers.wait_for_lock(&id).map_err(store_error)? {
             LayerLock::Present(lock) => return Ok((id, lock)),
             LayerLock::Missing(lock) => lock,
             LayerLock::Busy => unreachable!("`wait_for_lock` returns only when the layer is free"),
         };
-        self.layers.commit(part, &id, &unpacked).map_err(failure)?;
-        if !lock.downgrade().map_err(failure)? || !self.layers.has(&id) {
+        self.layers
+            .commit(partial_layer, &id, &summary)
+            .map_err(store_error)?;
+        if !lock.downgrade().map_err(store_error)? || !self.layers.has(&id) {
             return Err(ImageError::Store(
                 "a layer was removed just after it was imported; import the archive again"
                     .to_owned(),
@@ -189,7 +192,7 @@ impl Documents {
         platform: &Platform,
     ) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
         if let Some(index) = self.0.get(Path::new("index.json")) {
-            let Document::Index(index) = manifest::read("the archive", index)? else {
+            let Document::Index(index) = manifest::parse("the archive", index)? else {
                 return Err(ImageError::Corrupt(
                     "the archive's index.json is not an index".to_owned(),
                 ));
@@ -228,7 +231,7 @@ impl Documents {
         };
         let config = self.0.get(&entry.config).ok_or_else(missing)?.clone();
         let id = Digest::of(&config);
-        let layers = manifest::layers(display_name, &config, platform)?;
+        let layers = manifest::layer_ids(display_name, &config, platform)?;
         // This archive format has no registry manifests, so the id stands in for the manifest's digest.
         let image = ImageDescription {
             digest: id.clone(),
@@ -242,12 +245,12 @@ impl Documents {
 
     fn images_of_index(
         &self,
-        images: &[Descriptor],
+        descriptors: &[Descriptor],
         platform: &Platform,
     ) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
-        let mut resolved: Vec<(Vec<String>, ImageDescription)> = Vec::new();
+        let mut resolved_images: Vec<(Vec<String>, ImageDescription)> = Vec::new();
         let mut platform_error = None;
-        for descriptor in images {
+        for descriptor in descriptors {
             let name = name_of(descriptor);
             let display_name = name.as_deref().unwrap_or("the archive's image");
             let image = match self.resolve_image(display_name, descriptor, platform) {
@@ -257,14 +260,17 @@ impl Documents {
                 }
                 image => image?,
             };
-            match resolved.iter_mut().find(|(_, other)| other.id == image.id) {
+            match resolved_images
+                .iter_mut()
+                .find(|(_, other)| other.id == image.id)
+            {
                 Some((names, _)) => names.extend(name),
-                None => resolved.push((Vec::from_iter(name), image)),
+                None => resolved_images.push((Vec::from_iter(name), image)),
             }
         }
         match platform_error {
-            Some(error) if resolved.is_empty() => Err(error),
-            _ => Ok(resolved),
+            Some(error) if resolved_images.is_empty() => Err(error),
+            _ => Ok(resolved_images),
         }
     }
 
@@ -275,19 +281,19 @@ impl Documents {
         platform: &Platform,
     ) -> Result<ImageDescription, ImageError> {
         let digest = descriptor.digest.clone();
-        let mut manifest = digest.clone();
+        let mut manifest_digest = digest.clone();
         for _ in 0..=INDEX_DEPTH_MAX {
-            match manifest::read(name, self.blob(name, &manifest)?)? {
+            match manifest::parse(name, self.blob(name, &manifest_digest)?)? {
                 Document::Index(index) => {
-                    manifest = platform.choose_from_index(name, &index)?.digest.clone();
+                    manifest_digest = platform.choose_from_index(name, &index)?.digest.clone();
                 }
                 Document::Manifest(document) => {
                     let id = document.config.digest;
                     let config = self.blob(name, &id)?.to_vec();
-                    let layers = manifest::layers(name, &config, platform)?;
+                    let layers = manifest::layer_ids(name, &config, platform)?;
                     return Ok(ImageDescription {
                         digest,
-                        manifest,
+                        manifest: manifest_digest,
                         id,
                         config,
                         layers,
@@ -305,7 +311,7 @@ impl Documents {
         let blob = self.0.get(&path);
         let blob = blob
             .ok_or_else(|| ImageError::Corrupt(format!("the archive lacks {digest} of {name}")))?;
-        manifest::check(name, blob, digest)?;
+        manifest::verify_digest(name, blob, digest)?;
         Ok(blob)
     }
 }
@@ -326,20 +332,22 @@ fn full_name(name: &str) -> Result<String, ImageError> {
         .map_err(|error| ImageError::Name(error.to_string()))
 }
 
-/// Whether a file that begins with `start` is JSON. A tar archive begins with the name of its first file, so it may
-/// begin with a brace too.
-fn is_document(start: &[u8]) -> bool {
-    matches!(start.first(), Some(b'{' | b'[')) && !is_tar(start)
+/// Whether a file that begins with `first_bytes` is JSON. A tar archive begins with the name of its first file, so it
+/// may begin with a brace too.
+fn is_document(first_bytes: &[u8]) -> bool {
+    matches!(first_bytes.first(), Some(b'{' | b'[')) && !is_tar(first_bytes)
 }
 
-fn is_layer(start: &[u8]) -> bool {
-    is_tar(start)
-        || layer::is_compressed(start)
-        || (start.len() >= 512 && start[..512].iter().all(|byte| *byte == 0))
+/// Whether a file is a tar archive, compressed or not. An empty tar archive starts with a block of 512 zeros.
+fn is_layer(first_bytes: &[u8]) -> bool {
+    is_tar(first_bytes)
+        || layer::is_compressed(first_bytes)
+        || (first_bytes.len() >= 512 && first_bytes[..512].iter().all(|byte| *byte == 0))
 }
 
-fn is_tar(start: &[u8]) -> bool {
-    start.get(257..262) == Some(b"ustar")
+/// Checks the magic field of the first tar header.
+fn is_tar(first_bytes: &[u8]) -> bool {
+    first_bytes.get(257..262) == Some(b"ustar")
 }
 
 fn read_error(error: io::Error) -> ImageError {

@@ -10,7 +10,7 @@ use crate::testing::registry::PackedImage;
 use crate::testing::{Tar, run};
 use crate::{Digest, ImageError, ImageStore, Options};
 
-fn store() -> (TempDir, ImageStore) {
+fn new_store() -> (TempDir, ImageStore) {
     let directory = TempDir::new().unwrap();
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     (directory, store)
@@ -21,8 +21,8 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
     let layer = Tar::default()
         .directory("bin/")
         .file("bin/a", &"a".repeat(1000));
-    let files = TempDir::new().unwrap();
-    let archive = files.path().join("rootfs.tar");
+    let temp_dir = TempDir::new().unwrap();
+    let archive = temp_dir.path().join("rootfs.tar");
     std::fs::write(&archive, &layer.0).unwrap();
     let name = format!("kagero-test-{}:1", std::process::id());
     run(Command::new("docker")
@@ -34,7 +34,7 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let (_directory, store) = store();
+    let (_directory, store) = new_store();
     let images = store.import(save.stdout.take().unwrap(), None);
     assert!(save.wait().unwrap().success());
     let id = run(Command::new("docker").args(["image", "inspect", "-f", "{{.Id}}", &name]));
@@ -52,13 +52,13 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
 }
 
 /// Builds an OCI layout with one image. `annotations` give the image its name in the index.
-fn layout(image: &PackedImage, annotations: &serde_json::Value) -> Tar {
+fn oci_layout(image: &PackedImage, annotations: &serde_json::Value) -> Tar {
     let digest = Digest::of(&image.manifest);
     let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": "application/vnd.oci.image.manifest.v1+json",
         "digest": digest, "size": image.manifest.len(), "annotations": annotations}]});
     let mut tar = Tar::default().file("oci-layout", "{\"imageLayoutVersion\": \"1.0.0\"}");
     for (digest, blob) in image.blobs.iter().chain([(&digest, &image.manifest)]) {
-        // The path has 78 bytes, so it fits in the name field of a tar header.
+        // The path is short enough for the 100-byte name field of a tar header. `b'0'` is the type of a regular file.
         tar = tar.entry(&format!("blobs/sha256/{}", digest.hex()), b'0', "", blob);
     }
     tar.file("index.json", &index.to_string())
@@ -66,23 +66,26 @@ fn layout(image: &PackedImage, annotations: &serde_json::Value) -> Tar {
 
 #[test]
 fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
-    let packed = PackedImage::new(&[Tar::default().file("a", "a"), Tar::default().file("b", "b")]);
-    let (_directory, store) = store();
-    let named = layout(
-        &packed,
+    let packed_image =
+        PackedImage::new(&[Tar::default().file("a", "a"), Tar::default().file("b", "b")]);
+    let (_directory, store) = new_store();
+    let named_archive = oci_layout(
+        &packed_image,
         &json!({"io.containerd.image.name": "docker.io/me/app:2"}),
     );
-    let images = store.import(&named.0[..], None).unwrap();
+    let images = store.import(&named_archive.0[..], None).unwrap();
     assert_eq!(
         (images.len(), &images[0].names[..]),
         (1, &["docker.io/me/app:2".to_owned()][..])
     );
-    assert_eq!(images[0].digest, Digest::of(&packed.manifest));
-    let unnamed = layout(
-        &packed,
+    assert_eq!(images[0].digest, Digest::of(&packed_image.manifest));
+    let unnamed_archive = oci_layout(
+        &packed_image,
         &json!({"org.opencontainers.image.ref.name": "latest"}),
     );
-    let images = store.import(&unnamed.0[..], Some("localhost/app")).unwrap();
+    let images = store
+        .import(&unnamed_archive.0[..], Some("localhost/app"))
+        .unwrap();
     assert_eq!(
         images[0].names,
         ["docker.io/me/app:2", "localhost/app:latest"]
@@ -92,11 +95,11 @@ fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
 
 #[test]
 fn only_the_image_for_this_machines_platform_is_imported() {
-    let ours = PackedImage::new(&[Tar::default().file("a", "a")]);
-    let foreign = PackedImage::for_platform(&[Tar::default().file("b", "b")], "m68k");
+    let native_image = PackedImage::new(&[Tar::default().file("a", "a")]);
+    let foreign_image = PackedImage::for_platform(&[Tar::default().file("b", "b")], "m68k");
     let mut tar = Tar::default();
     let mut manifests = Vec::new();
-    for image in [&foreign, &ours] {
+    for image in [&foreign_image, &native_image] {
         let digest = Digest::of(&image.manifest);
         manifests.push(json!({"digest": digest, "size": image.manifest.len()}));
         for (digest, blob) in image.blobs.iter().chain([(&digest, &image.manifest)]) {
@@ -106,10 +109,10 @@ fn only_the_image_for_this_machines_platform_is_imported() {
     let index = |manifests: &[serde_json::Value]| {
         json!({"schemaVersion": 2, "manifests": manifests}).to_string()
     };
-    let both = Tar(tar.0.clone()).file("index.json", &index(&manifests));
-    let (_directory, store) = store();
-    let images = store.import(&both.0[..], Some("app")).unwrap();
-    assert_eq!((images.len(), &images[0].id), (1, &ours.id));
+    let archive_with_both = Tar(tar.0.clone()).file("index.json", &index(&manifests));
+    let (_directory, store) = new_store();
+    let images = store.import(&archive_with_both.0[..], Some("app")).unwrap();
+    assert_eq!((images.len(), &images[0].id), (1, &native_image.id));
     let only_foreign = tar.file("index.json", &index(&manifests[..1]));
     let error = store.import(&only_foreign.0[..], None).unwrap_err();
     assert!(
@@ -120,17 +123,19 @@ fn only_the_image_for_this_machines_platform_is_imported() {
 
 #[test]
 fn an_incomplete_or_invalid_archive_is_refused() {
-    let mut packed = PackedImage::new(&[Tar::default().file("a", "a")]);
-    packed.blobs.retain(|digest, _| *digest == packed.id);
-    let without_layer = layout(&packed, &json!({}));
-    let exported = Tar::default().file("bin/sh", "#!");
+    let mut packed_image = PackedImage::new(&[Tar::default().file("a", "a")]);
+    packed_image
+        .blobs
+        .retain(|digest, _| *digest == packed_image.id);
+    let without_layer = oci_layout(&packed_image, &json!({}));
+    let docker_export = Tar::default().file("bin/sh", "#!");
     let truncated = Tar(without_layer.0[..700].to_vec());
     for (archive, reason) in [
         (&without_layer, "lacks the layer"),
-        (&exported, "docker save"),
+        (&docker_export, "docker save"),
         (&truncated, "cannot be read"),
     ] {
-        let (directory, store) = store();
+        let (directory, store) = new_store();
         let error = store.import(&archive.0[..], None).unwrap_err();
         assert!(
             matches!(&error, ImageError::Corrupt(text) if text.contains(reason)),
@@ -146,7 +151,7 @@ fn entry_count(directory: &Path) -> usize {
 
 #[test]
 fn a_root_file_system_becomes_an_image_of_one_layer() {
-    let (_directory, store) = store();
+    let (_directory, store) = new_store();
     let root = Tar::default().directory("bin/").file("bin/a", "a");
     let config = json!({"Entrypoint": ["/bin/a"], "Labels": {"made": "here"}});
     let image = store.import_root(&root.0[..], &config, "me/app:1").unwrap();

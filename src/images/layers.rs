@@ -14,16 +14,16 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::digest::Digest;
-use crate::layer::Unpacked;
-use crate::lock::{Kind, Lock};
+use crate::layer::LayerSummary;
+use crate::lock::{Lock, LockKind};
 
 /// The directory with a layer's content.
-const CONTENT: &str = "fs";
-/// The file with a layer's size and its [`Unpacked::undescribed`] directories, separated by zero bytes.
-const METADATA: &str = "facts";
+const CONTENT_DIR: &str = "fs";
+/// The file with a layer's size and its [`LayerSummary::undescribed`] directories, separated by zero bytes.
+const METADATA_FILE: &str = "facts";
 /// A marker file that exists until the layer has been synced to the disk. It contains the kernel's boot id from the time
 /// when the layer was written.
-const UNSYNCED: &str = "unsynced";
+const UNSYNCED_MARKER: &str = "unsynced";
 const PART_SUFFIX: &str = ".part";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -33,9 +33,11 @@ pub(crate) struct Layers {
     locks: PathBuf,
 }
 
-/// The result of locking a layer. The caller may use or write the layer as long as it holds the lock.
+/// The result of locking a layer.
 pub(crate) enum LayerLock {
+    /// The layer exists. The caller may use it while it holds this shared lock.
     Present(Lock),
+    /// The layer does not exist. The caller may write it while it holds this exclusive lock.
     Missing(Lock),
     /// Another process is writing or removing the layer.
     Busy,
@@ -59,7 +61,7 @@ impl Layers {
 
     /// Where a layer's content is, or would be.
     pub fn content(&self, id: &Digest) -> PathBuf {
-        self.layers.join(id.hex()).join(CONTENT)
+        self.layers.join(id.hex()).join(CONTENT_DIR)
     }
 
     pub fn lock_file(&self, name: &str) -> PathBuf {
@@ -69,23 +71,23 @@ impl Layers {
     /// Whether the layer exists and is complete. If the machine crashed before the layer was synced, it is incomplete.
     pub fn has(&self, id: &Digest) -> bool {
         let layer = self.layers.join(id.hex());
-        layer.join(CONTENT).is_dir() && !is_lost(&layer)
+        layer.join(CONTENT_DIR).is_dir() && !is_damaged_by_crash(&layer)
     }
 
-    pub fn metadata(&self, id: &Digest) -> io::Result<Unpacked> {
-        read_metadata(&self.layers.join(id.hex()).join(METADATA))
+    pub fn metadata(&self, id: &Digest) -> io::Result<LayerSummary> {
+        read_metadata(&self.layers.join(id.hex()).join(METADATA_FILE))
     }
 
     pub fn try_lock(&self, id: &Digest) -> io::Result<LayerLock> {
-        let lock = self.lock_file(id.hex());
+        let lock_path = self.lock_file(id.hex());
         if self.has(id) {
-            let acquired = Lock::try_take(&lock, Kind::Shared)?;
-            return Ok(acquired
+            let lock_result = Lock::try_take(&lock_path, LockKind::Shared)?;
+            return Ok(lock_result
                 .filter(|_| self.has(id))
                 .map_or(LayerLock::Busy, LayerLock::Present));
         }
-        let acquired = Lock::try_take(&lock, Kind::Exclusive)?;
-        Ok(acquired
+        let lock_result = Lock::try_take(&lock_path, LockKind::Exclusive)?;
+        Ok(lock_result
             .filter(|_| !self.has(id))
             .map_or(LayerLock::Busy, LayerLock::Missing))
     }
@@ -94,8 +96,8 @@ impl Layers {
     pub fn wait_for_lock(&self, id: &Digest) -> io::Result<LayerLock> {
         loop {
             match self.try_lock(id)? {
-                LayerLock::Busy => drop(Lock::wait(&self.lock_file(id.hex()), Kind::Shared)?),
-                acquired => return Ok(acquired),
+                LayerLock::Busy => drop(Lock::wait(&self.lock_file(id.hex()), LockKind::Shared)?),
+                lock_result => return Ok(lock_result),
             }
         }
     }
@@ -105,7 +107,7 @@ impl Layers {
         let mut index = 0_u64;
         loop {
             let name = format!("import-{index}");
-            if let Some(lock) = Lock::try_take(&self.lock_file(&name), Kind::Exclusive)? {
+            if let Some(lock) = Lock::try_take(&self.lock_file(&name), LockKind::Exclusive)? {
                 return Ok((name, lock));
             }
             index += 1;
@@ -121,7 +123,7 @@ impl Layers {
         let key = Digest::of(format!("{registry} {blob}").as_bytes());
         let name = format!("pull-{}", key.hex());
         let file = self.lock_file(&name);
-        let lock = Lock::try_take(&file, Kind::Exclusive)?;
+        let lock = Lock::try_take(&file, LockKind::Exclusive)?;
         Ok(lock.map(|lock| DownloadLock {
             name,
             file,
@@ -131,51 +133,59 @@ impl Layers {
 
     /// Creates an empty directory to unpack into, and removes any leftovers of an interrupted attempt. The caller must hold
     /// the lock for `name`.
-    pub fn begin(&self, name: &str) -> io::Result<Part> {
+    pub fn begin(&self, name: &str) -> io::Result<PartialLayer> {
         let part = self.layers.join(format!("{name}{PART_SUFFIX}"));
         remove_all(&part)?;
         fs::create_dir(&part)?;
-        fs::create_dir(part.join(CONTENT))?;
-        Ok(Part(part))
+        fs::create_dir(part.join(CONTENT_DIR))?;
+        Ok(PartialLayer(part))
     }
 
     /// Adds an unpacked layer to the store. The layer must be missing, and the caller must hold its exclusive lock.
-    pub fn commit(&self, part: Part, id: &Digest, unpacked: &Unpacked) -> io::Result<()> {
-        write_metadata(&part.0.join(METADATA), unpacked)?;
-        fs::write(part.0.join(UNSYNCED), fs::read(BOOT_ID_PATH)?)?;
+    pub fn commit(
+        &self,
+        part: PartialLayer,
+        id: &Digest,
+        summary: &LayerSummary,
+    ) -> io::Result<()> {
+        write_metadata(&part.0.join(METADATA_FILE), summary)?;
+        fs::write(part.0.join(UNSYNCED_MARKER), fs::read(BOOT_ID_PATH)?)?;
         let layer = self.layers.join(id.hex());
         remove_all(&layer)?; // a crash may have left a damaged copy
         fs::rename(&part.0, layer)?;
-        std::mem::forget(part);
+        std::mem::forget(part); // the directory was renamed, so `Drop` has nothing to remove
         Ok(())
     }
 
     /// Waits until all layers are on the disk.
     pub fn sync(&self) -> io::Result<()> {
-        let unsynced: Vec<PathBuf> = self
+        let markers: Vec<PathBuf> = self
             .entries()?
             .into_iter()
-            .map(|name| self.layers.join(name).join(UNSYNCED))
+            .map(|name| self.layers.join(name).join(UNSYNCED_MARKER))
             .collect();
-        let unsynced: Vec<_> = unsynced
+        let markers: Vec<_> = markers
             .into_iter()
-            .filter(|marker| marker.exists() && !marker.parent().is_some_and(is_lost))
+            .filter(|marker| marker.exists() && !marker.parent().is_some_and(is_damaged_by_crash))
             .collect();
-        if unsynced.is_empty() {
+        if markers.is_empty() {
             return Ok(());
         }
         let disk = fs::File::open(&self.layers)?;
         rustix::fs::syncfs(&disk)?;
-        for marker in &unsynced {
+        for marker in &markers {
             ignore_missing(fs::remove_file(marker))?;
         }
-        Ok(rustix::fs::syncfs(&disk)?) // otherwise a crash could restore a marker and invalidate a good layer
+        // Sync the removals too. Otherwise a crash could restore a marker, and a good layer would count as damaged.
+        Ok(rustix::fs::syncfs(&disk)?)
     }
 
     /// Removes unneeded layers, unfinished layers, and layers damaged by a crash. Skips layers that are locked.
+    /// `needed` returns the layers that images currently use.
     pub fn sweep(&self, needed: impl Fn() -> io::Result<BTreeSet<Digest>>) -> io::Result<()> {
         let should_keep = |name: &str, needed: &BTreeSet<Digest>| {
-            needed.iter().any(|id| id.hex() == name) && !is_lost(&self.layers.join(name))
+            needed.iter().any(|id| id.hex() == name)
+                && !is_damaged_by_crash(&self.layers.join(name))
         };
         let entries = self.entries()?;
         let needed_before = needed()?;
@@ -185,9 +195,9 @@ impl Layers {
             if should_keep(&name, &needed_before) {
                 continue;
             }
-            let lock = self.lock_file(id);
+            let lock_path = self.lock_file(id);
             // Check again under the lock, because a new image may have started to use the layer meanwhile.
-            if let Some(_guard) = Lock::try_take(&lock, Kind::Exclusive)?
+            if let Some(_guard) = Lock::try_take(&lock_path, LockKind::Exclusive)?
                 && !should_keep(&name, &needed()?)
             {
                 // Rename the layer first, so that it disappears for all readers at once, even if the removal is slow.
@@ -197,7 +207,7 @@ impl Layers {
                     fs::rename(&path, &part)?;
                 }
                 remove_all(&part)?;
-                ignore_missing(fs::remove_file(&lock))?;
+                ignore_missing(fs::remove_file(&lock_path))?;
             }
         }
         Ok(())
@@ -212,7 +222,8 @@ impl Layers {
 }
 
 /// Keeps other pulls from downloading the same blob from the same registry. A download does not hold the layer's own
-/// lock. Otherwise a hostile registry could offer any layer, stall, and so block pulls of that layer from elsewhere.
+/// lock. Otherwise a hostile registry could offer a popular layer and stall, which would block pulls of that layer from
+/// other registries.
 pub(crate) struct DownloadLock {
     name: String,
     file: PathBuf,
@@ -234,15 +245,15 @@ impl Drop for DownloadLock {
 }
 
 /// The temporary directory of a layer that is being written. Dropping this value without a commit removes the directory.
-pub(crate) struct Part(PathBuf);
+pub(crate) struct PartialLayer(PathBuf);
 
-impl Part {
+impl PartialLayer {
     pub fn content(&self) -> PathBuf {
-        self.0.join(CONTENT)
+        self.0.join(CONTENT_DIR)
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialLayer {
     fn drop(&mut self) {
         if let Err(error) = remove_all(&self.0) {
             tracing::warn!(path = %self.0.display(), %error, "cannot remove an unfinished layer; it is tried again later");
@@ -251,23 +262,23 @@ impl Drop for Part {
 }
 
 /// Whether the machine went down before the layer was on the disk.
-fn is_lost(layer: &Path) -> bool {
-    match fs::read(layer.join(UNSYNCED)) {
+fn is_damaged_by_crash(layer: &Path) -> bool {
+    match fs::read(layer.join(UNSYNCED_MARKER)) {
         Ok(boot_id) => !fs::read(BOOT_ID_PATH).is_ok_and(|current_id| current_id == boot_id),
         Err(_) => false,
     }
 }
 
-fn write_metadata(path: &Path, unpacked: &Unpacked) -> io::Result<()> {
-    let mut text = unpacked.bytes.to_string().into_bytes();
-    for directory in &unpacked.undescribed {
+fn write_metadata(path: &Path, summary: &LayerSummary) -> io::Result<()> {
+    let mut text = summary.bytes.to_string().into_bytes();
+    for directory in &summary.undescribed {
         text.push(0);
         text.extend(directory.as_os_str().as_bytes());
     }
     fs::write(path, text)
 }
 
-fn read_metadata(path: &Path) -> io::Result<Unpacked> {
+fn read_metadata(path: &Path) -> io::Result<LayerSummary> {
     let text = fs::read(path)?;
     let mut parts = text.split(|byte| *byte == 0);
     let bytes = parts
@@ -279,7 +290,7 @@ fn read_metadata(path: &Path) -> io::Result<Unpacked> {
             format!("{} is malformed", path.display()),
         )
     };
-    Ok(Unpacked {
+    Ok(LayerSummary {
         bytes: bytes.ok_or_else(malformed)?,
         undescribed: parts
             .map(|path| PathBuf::from(OsString::from_vec(path.to_vec())))

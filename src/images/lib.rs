@@ -1,8 +1,8 @@
 //! Pulls, imports, lists and removes container images, without a container engine such as Docker.
 //!
-//! A pull works in one pass. As bytes arrive, they are hashed, decompressed, hashed again and written. No compressed copy
-//! is kept. The result is one directory per layer, ready for overlayfs. All images and all nodes of a machine share these
-//! directories.
+//! A pull works in one pass. As bytes arrive, they are decompressed and written, and both their compressed and their
+//! uncompressed form are hashed. No compressed copy is kept. The result is one directory per layer, ready for
+//! overlayfs. All images and all nodes of a machine share these directories.
 //!
 //! | modules, lowest first | purpose |
 //! |---|---|
@@ -50,7 +50,7 @@ pub use blobs::{Blobs, referenced_digests};
 pub use credentials::{Credentials, CredentialsError};
 pub use digest::{Digest, DigestError};
 pub use folder::{pack_folder, unpack_folder};
-pub use garbage::{Collected, Limits, RemoveError};
+pub use garbage::{CollectionReport, Limits, RemoveError};
 pub use name::{NameError, Reference, Version};
 pub use platform::Platform;
 pub use pull::Progress;

@@ -13,28 +13,28 @@ use rustix::io::Errno;
 pub(crate) struct Lock(File);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum LockKind {
     /// Any number of processes may hold it at the same time.
     Shared,
-    /// No other process holds a shared or exclusive lock.
+    /// While one process holds it, no other process can take a lock of either kind.
     Exclusive,
 }
 
 impl Lock {
     /// Takes the lock without waiting. Returns `None` if another process holds it.
-    pub fn try_take(path: &Path, kind: Kind) -> io::Result<Option<Self>> {
+    pub fn try_take(path: &Path, kind: LockKind) -> io::Result<Option<Self>> {
         let operation = match kind {
-            Kind::Shared => FlockOperation::NonBlockingLockShared,
-            Kind::Exclusive => FlockOperation::NonBlockingLockExclusive,
+            LockKind::Shared => FlockOperation::NonBlockingLockShared,
+            LockKind::Exclusive => FlockOperation::NonBlockingLockExclusive,
         };
         Self::take(path, operation)
     }
 
     /// Waits until the lock is free, and takes it.
-    pub fn wait(path: &Path, kind: Kind) -> io::Result<Self> {
+    pub fn wait(path: &Path, kind: LockKind) -> io::Result<Self> {
         let operation = match kind {
-            Kind::Shared => FlockOperation::LockShared,
-            Kind::Exclusive => FlockOperation::LockExclusive,
+            LockKind::Shared => FlockOperation::LockShared,
+            LockKind::Exclusive => FlockOperation::LockExclusive,
         };
         loop {
             if let Some(lock) = Self::take(path, operation)? {
@@ -56,9 +56,9 @@ impl Lock {
                 other => other?,
             }
             // The previous holder may have removed the file. A lock on a removed file protects nothing.
-            if std::fs::metadata(path).is_ok_and(|at_path| {
+            if std::fs::metadata(path).is_ok_and(|current_file| {
                 file.metadata()
-                    .is_ok_and(|opened| opened.ino() == at_path.ino())
+                    .is_ok_and(|locked_file| locked_file.ino() == current_file.ino())
             }) {
                 return Ok(Some(Self(file)));
             }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 use crate::platform::Platform;
-use crate::specification::{Configuration, Index, Manifest, Target};
+use crate::specification::{Configuration, Index, Manifest, TargetPlatform};
 
 /// The maximum number of layers in an image. overlayfs can stack this many even if the store adds correction layers
 /// (see `correction.rs`). `containers/tests/host.rs` tests this limit.
@@ -15,12 +15,13 @@ const LAYERS_MAX: usize = 250;
 pub(crate) struct ImageDescription {
     /// The digest that the image's names resolve to. It is the digest of an index or of the image's own manifest.
     pub digest: Digest,
-    /// The digest of its own manifest.
+    /// The digest of the image's own manifest.
     pub manifest: Digest,
-    /// The digest of its configuration.
+    /// The image's id, which is the digest of its configuration.
     pub id: Digest,
+    /// The configuration, as raw JSON.
     pub config: Vec<u8>,
-    /// The digests of its unpacked layers, the lowest first.
+    /// The digests of the uncompressed layers (their diff ids), the lowest first.
     pub layers: Vec<Digest>,
 }
 
@@ -30,10 +31,11 @@ pub(crate) enum Document {
 }
 
 /// Parses an index or a manifest. An index is recognized by its `manifests` field, because the media type is optional.
-pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
+/// In this module, `name` is the image's name, and is used only in error messages.
+pub(crate) fn parse(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Probe {
+    struct CommonFields {
         #[serde(default)]
         schema_version: u32,
         #[serde(default)]
@@ -42,14 +44,14 @@ pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     let malformed = |error: serde_json::Error| {
         ImageError::Corrupt(format!("the manifest of {name} is malformed: {error}"))
     };
-    let probe: Probe = serde_json::from_slice(text).map_err(malformed)?;
-    if probe.schema_version != 2 {
-        let schema = probe.schema_version;
+    let common: CommonFields = serde_json::from_slice(text).map_err(malformed)?;
+    if common.schema_version != 2 {
+        let schema = common.schema_version;
         return Err(ImageError::Corrupt(format!(
             "{name} has a manifest of schema {schema}, which is long obsolete: push the image again"
         )));
     }
-    if probe.manifests.is_some() {
+    if common.manifests.is_some() {
         return serde_json::from_slice(text)
             .map(Document::Index)
             .map_err(malformed);
@@ -60,7 +62,7 @@ pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
 }
 
 /// Checks that a document has the expected digest.
-pub(crate) fn check(name: &str, text: &[u8], expected: &Digest) -> Result<(), ImageError> {
+pub(crate) fn verify_digest(name: &str, text: &[u8], expected: &Digest) -> Result<(), ImageError> {
     let mut hasher = Hasher::with_algorithm_of(expected);
     hasher.update(text);
     let actual = hasher.finish();
@@ -72,8 +74,9 @@ pub(crate) fn check(name: &str, text: &[u8], expected: &Digest) -> Result<(), Im
     Ok(())
 }
 
-/// Returns the digests of an image's unpacked layers. Fails if the image cannot run on `platform`.
-pub(crate) fn layers(
+/// Reads the digests of an image's uncompressed layers from its configuration. Fails if the image cannot run on
+/// `platform`.
+pub(crate) fn layer_ids(
     name: &str,
     config: &[u8],
     platform: &Platform,
@@ -86,7 +89,7 @@ pub(crate) fn layers(
     let config: Configuration =
         serde_json::from_slice(config).map_err(|error| corrupt(error.to_string()))?;
     if !platform.can_run(&config.target) {
-        let Target {
+        let TargetPlatform {
             os, architecture, ..
         } = &config.target;
         return Err(ImageError::NoPlatform(format!(

@@ -21,7 +21,7 @@ const TAG_BYTES_MAX: usize = 128;
 pub struct Reference {
     /// Host, with its port if it has one: `docker.io`, `localhost:5000`.
     pub registry: String,
-    /// `library/busybox`.
+    /// The path within the registry, such as `library/busybox`.
     pub repository: String,
     /// Which version of the repository.
     pub version: Version,
@@ -32,7 +32,7 @@ pub struct Reference {
 pub enum Version {
     /// A name that may later point to different content.
     Tag(String),
-    /// Always the same content.
+    /// A hash that always refers to the same content.
     Digest(Digest),
 }
 
@@ -86,11 +86,11 @@ impl FromStr for Reference {
         let (true, Ok(digest)) = (is_valid, digest) else {
             return Err(NameError::Format);
         };
-        let tag = || Version::Tag(tag.unwrap_or("latest").to_owned());
+        let tag_version = || Version::Tag(tag.unwrap_or("latest").to_owned());
         Ok(Self::normalize(
             registry,
             path,
-            digest.map_or_else(tag, Version::Digest),
+            digest.map_or_else(tag_version, Version::Digest),
         ))
     }
 }
@@ -141,7 +141,7 @@ fn is_registry(first: &str) -> bool {
 }
 
 fn is_host_and_port(text: &str) -> bool {
-    let is_port = |text: &str| {
+    let is_port_suffix = |text: &str| {
         text.is_empty()
             || text
                 .strip_prefix(':')
@@ -150,7 +150,7 @@ fn is_host_and_port(text: &str) -> bool {
     if let Some(rest) = text.strip_prefix('[') {
         let address = rest.split_once(']');
         return address.is_some_and(|(address, port)| {
-            address.parse::<std::net::Ipv6Addr>().is_ok() && is_port(port)
+            address.parse::<std::net::Ipv6Addr>().is_ok() && is_port_suffix(port)
         });
     }
     let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
@@ -161,7 +161,7 @@ fn is_host_and_port(text: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    host.split('.').all(is_label) && is_port(port)
+    host.split('.').all(is_label) && is_port_suffix(port)
 }
 
 /// Whether `text` is a valid path component: lower-case letters and digits, which may be separated by `.`, `_`, `__` or
@@ -180,10 +180,12 @@ fn is_component(text: &str) -> bool {
 }
 
 fn is_tag(text: &str) -> bool {
-    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     text.len() <= TAG_BYTES_MAX
-        && text.bytes().next().is_some_and(is_word)
-        && text.bytes().all(|b| is_word(b) || b == b'.' || b == b'-')
+        && text.bytes().next().is_some_and(is_word_byte)
+        && text
+            .bytes()
+            .all(|b| is_word_byte(b) || b == b'.' || b == b'-')
 }
 
 #[cfg(test)]
@@ -221,9 +223,9 @@ mod tests {
 
     #[test]
     fn invalid_image_name_is_refused_with_its_reason() {
-        let short = format!("a@sha256:{}", &HASH[1..]);
-        let long = "a".repeat(PATH_BYTES_MAX + 1);
-        let tag = format!("a:{}", "t".repeat(TAG_BYTES_MAX + 1));
+        let short_digest = format!("a@sha256:{}", &HASH[1..]);
+        let long_path = "a".repeat(PATH_BYTES_MAX + 1);
+        let long_tag = format!("a:{}", "t".repeat(TAG_BYTES_MAX + 1));
         let assert_refused =
             |text: &str, reason| assert_eq!(text.parse::<Reference>(), Err(reason), "{text:?}");
         assert_refused("https://registry.example/app:1", NameError::Scheme);
@@ -255,9 +257,9 @@ mod tests {
             "-docker.io/a",
             "docker.io:/a",
             "docker.io:99999/a",
-            &long,
-            &tag,
-            &short,
+            &long_path,
+            &long_tag,
+            &short_digest,
         ] {
             assert_refused(text, NameError::Format);
         }

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use crate::ImageError;
-use crate::specification::{Descriptor, Index, Target};
+use crate::specification::{Descriptor, Index, TargetPlatform};
 
 /// What a node can run: `linux/amd64`, `linux/arm/v7`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl Platform {
             "arm" => ("arm", Some(if cfg!(target_feature = "v7") { 7 } else { 6 })),
             "x86" => ("386", None),
             "powerpc64" if cfg!(target_endian = "little") => ("ppc64le", None),
-            other => (other, None), // riscv64, s390x and loongarch64 have the same name in Rust and Go
+            other => (other, None), // riscv64 and s390x have the same name in Rust and Go
         };
         let architecture = if architecture == "loongarch64" {
             "loong64"
@@ -40,15 +40,15 @@ impl Platform {
     }
 
     /// Rates how well an image's platform fits this one. A higher number is better. `None` means that the image cannot run.
-    fn match_score(&self, image: &Target) -> Option<u8> {
+    fn match_score(&self, image: &TargetPlatform) -> Option<u8> {
         if image.os != "linux" || image.architecture != self.architecture {
             return None;
         }
         if image.variant.is_empty() {
             return Some(self.default_variant());
         }
-        let required = image.variant.strip_prefix('v')?.parse().ok()?;
-        (required <= self.variant?).then_some(required)
+        let required_variant = image.variant.strip_prefix('v')?.parse().ok()?;
+        (required_variant <= self.variant?).then_some(required_variant)
     }
 
     /// The variant that is assumed for an image that specifies no variant.
@@ -61,16 +61,16 @@ impl Platform {
     }
 
     /// The best image of an index for this platform. If several fit equally well, the first one.
-    fn choose<'a>(&self, offered: &'a [Descriptor]) -> Option<&'a Descriptor> {
+    fn choose<'a>(&self, descriptors: &'a [Descriptor]) -> Option<&'a Descriptor> {
         let mut best: Option<(u8, &Descriptor)> = None;
-        for image in offered {
+        for image in descriptors {
             // Some tools omit the platform if an index has only one image.
             let score = match &image.platform {
                 Some(platform) => self.match_score(platform),
-                None => (offered.len() == 1).then_some(0),
+                None => (descriptors.len() == 1).then_some(0),
             };
             if let Some(score) = score
-                && best.is_none_or(|(other, _)| score > other)
+                && best.is_none_or(|(best_score, _)| score > best_score)
             {
                 best = Some((score, image));
             }
@@ -93,7 +93,7 @@ impl Platform {
     }
 
     /// Whether an image with this architecture in its configuration can run here. Some tools leave the field empty.
-    pub(crate) fn can_run(&self, image: &Target) -> bool {
+    pub(crate) fn can_run(&self, image: &TargetPlatform) -> bool {
         matches!(image.os.as_str(), "" | "linux")
             && (image.architecture.is_empty() || image.architecture == self.architecture)
     }
@@ -105,12 +105,15 @@ impl fmt::Display for Platform {
     }
 }
 
-/// Lists the platforms of an index for an error message: `linux/arm64, windows/amd64`.
-fn platform_names(offered: &[Descriptor]) -> String {
+/// Lists the platforms of an index for an error message: `linux/arm64, windows/amd64`. Leaves out `unknown/unknown`,
+/// which marks entries that are not images, such as attestations.
+fn platform_names(descriptors: &[Descriptor]) -> String {
     const NAMES_MAX: usize = 12;
-    let platforms = offered.iter().filter_map(|image| image.platform.as_ref());
-    let name = |platform: &Target| {
-        let Target {
+    let platforms = descriptors
+        .iter()
+        .filter_map(|image| image.platform.as_ref());
+    let name = |platform: &TargetPlatform| {
+        let TargetPlatform {
             os,
             architecture,
             variant,
@@ -154,9 +157,10 @@ fn variant_of_amd64() -> u8 {
 mod tests {
     use super::*;
 
+    /// Builds an index with one image for each (os, architecture, variant).
     fn index(platforms: &[(&str, &str, &str)]) -> Vec<Descriptor> {
-        let entry = |(index_number, (os, architecture, variant)): (usize, &(&str, &str, &str))| {
-            let digest = format!("sha256:{index_number:064}");
+        let entry = |(position, (os, architecture, variant)): (usize, &(&str, &str, &str))| {
+            let digest = format!("sha256:{position:064}");
             let platform =
                 serde_json::json!({"os": os, "architecture": architecture, "variant": variant});
             let entry = serde_json::json!({"mediaType": "application/vnd.oci.image.manifest.v1+json", "size": 1,
@@ -166,6 +170,7 @@ mod tests {
         platforms.iter().enumerate().map(entry).collect()
     }
 
+    /// The position in `platforms` of the image that a machine with this processor chooses.
     fn chosen(
         architecture: &str,
         variant: Option<u8>,
@@ -182,23 +187,23 @@ mod tests {
 
     #[test]
     fn the_newest_supported_variant_is_chosen() {
-        let arm = [
+        let mixed_index = [
             ("linux", "arm", "v5"),
             ("linux", "arm", "v7"),
             ("linux", "arm64", "v8"),
             ("linux", "amd64", ""),
         ];
-        assert_eq!(chosen("arm", Some(7), &arm), Some(1));
-        assert_eq!(chosen("arm", Some(6), &arm), Some(0));
-        assert_eq!(chosen("arm64", Some(8), &arm), Some(2));
-        assert_eq!(chosen("amd64", Some(3), &arm), Some(3));
-        let levels = [
+        assert_eq!(chosen("arm", Some(7), &mixed_index), Some(1));
+        assert_eq!(chosen("arm", Some(6), &mixed_index), Some(0));
+        assert_eq!(chosen("arm64", Some(8), &mixed_index), Some(2));
+        assert_eq!(chosen("amd64", Some(3), &mixed_index), Some(3));
+        let amd64_levels = [
             ("linux", "amd64", ""),
             ("linux", "amd64", "v3"),
             ("linux", "amd64", "v2"),
         ];
-        assert_eq!(chosen("amd64", Some(3), &levels), Some(1));
-        assert_eq!(chosen("amd64", Some(1), &levels), Some(0));
+        assert_eq!(chosen("amd64", Some(3), &amd64_levels), Some(1));
+        assert_eq!(chosen("amd64", Some(1), &amd64_levels), Some(0));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::registry::{Registry, Source, pipe};
 use crate::specification::{Descriptor, Manifest};
 use crate::store::{Image, ImageStore};
 
-/// Layers of one image that are downloaded and unpacked at the same time.
+/// The maximum number of layers of one image that are downloaded and unpacked at the same time.
 const CONCURRENT_LAYERS_MAX: usize = 3;
 /// How deep indexes may be nested: an index may name further indexes.
 const INDEX_DEPTH_MAX: usize = 3;
@@ -89,9 +89,9 @@ impl ImageStore {
         self.check_free_space(reference, &image, &manifest)?;
         let locks = Mutex::new(Vec::new());
         let layers = image.layers.iter().zip(&manifest.layers);
-        let layers =
+        let downloads =
             layers.map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &locks));
-        stream::iter(layers)
+        stream::iter(downloads)
             .buffer_unordered(CONCURRENT_LAYERS_MAX)
             .try_collect::<()>()
             .await?;
@@ -128,17 +128,17 @@ impl ImageStore {
         reference: &Reference,
     ) -> Result<(ImageDescription, Manifest), ImageError> {
         let name = reference.to_string();
-        let (mut version, mut expected) = match &reference.version {
+        let (mut version, mut expected_digest) = match &reference.version {
             Version::Tag(tag) => (tag.clone(), None),
             Version::Digest(digest) => (digest.to_string(), Some(digest.clone())),
         };
-        let mut top_digest = None;
+        let mut first_digest = None;
         for _ in 0..=INDEX_DEPTH_MAX {
             let text = registry.manifest(&version).await?;
-            let manifest_digest = expected.take().unwrap_or_else(|| Digest::of(&text));
-            manifest::check(&name, &text, &manifest_digest)?;
-            let top_digest = top_digest.get_or_insert_with(|| manifest_digest.clone());
-            match manifest::read(&name, &text)? {
+            let manifest_digest = expected_digest.take().unwrap_or_else(|| Digest::of(&text));
+            manifest::verify_digest(&name, &text, &manifest_digest)?;
+            let first_digest = first_digest.get_or_insert_with(|| manifest_digest.clone());
+            match manifest::parse(&name, &text)? {
                 Document::Index(index) => {
                     let image_digest = self
                         .options
@@ -147,21 +147,21 @@ impl ImageStore {
                         .digest
                         .clone();
                     version = image_digest.to_string();
-                    expected = Some(image_digest);
+                    expected_digest = Some(image_digest);
                 }
                 Document::Manifest(manifest) => {
                     let id = manifest.config.digest.clone();
                     let config = registry.small_blob(&id).await?;
-                    manifest::check(&name, &config, &id)?;
-                    let layers = manifest::layers(&name, &config, &self.options.platform)?;
+                    manifest::verify_digest(&name, &config, &id)?;
+                    let layers = manifest::layer_ids(&name, &config, &self.options.platform)?;
                     if layers.len() != manifest.layers.len() {
-                        let (packed, unpacked) = (manifest.layers.len(), layers.len());
+                        let (in_manifest, in_config) = (manifest.layers.len(), layers.len());
                         let reason = format!(
-                            "{name} is not a container image that can run: its manifest lists {packed} layers, but its configuration lists {unpacked}"
+                            "{name} is not a container image that can run: its manifest lists {in_manifest} layers, but its configuration lists {in_config}"
                         );
                         return Err(ImageError::Corrupt(reason));
                     }
-                    let digest = top_digest.clone();
+                    let digest = first_digest.clone();
                     return Ok((
                         ImageDescription {
                             digest,
@@ -194,7 +194,7 @@ impl ImageStore {
             .zip(&manifest.layers)
             .filter(|(id, _)| !self.layers.has(id));
         let needed = missing.fold(0, |sum: u64, (_, layer)| sum.saturating_add(layer.size));
-        let free = FreeSpace::of(&self.directory)?.free();
+        let free = FreeSpace::of(&self.directory)?.free_bytes();
         if needed > free {
             let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
             let reason = format!(
@@ -205,7 +205,8 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Downloads a layer unless the store has it. Adds a lock to `locks` that protects the layer from removal.
+    /// Downloads a layer unless the store has it. Adds a lock to `locks` that protects the layer from removal. `id` is
+    /// the digest of the uncompressed layer, and `layer` describes the compressed blob.
     async fn ensure_layer(
         &self,
         registry: &Registry,
@@ -218,7 +219,7 @@ impl ImageStore {
             let lock = match self
                 .layers
                 .try_lock(id)
-                .map_err(|error| self.failure(error))?
+                .map_err(|error| self.store_error(error))?
             {
                 LayerLock::Present(lock) => lock,
                 LayerLock::Missing(lock) => {
@@ -227,7 +228,8 @@ impl ImageStore {
                         .layers
                         .try_lock_download(&registry.url(), &layer.digest);
                     drop(lock);
-                    let Some(download_lock) = download_lock.map_err(|error| self.failure(error))?
+                    let Some(download_lock) =
+                        download_lock.map_err(|error| self.store_error(error))?
                     else {
                         sleep(BUSY_POLL_INTERVAL).await;
                         continue;
@@ -236,7 +238,7 @@ impl ImageStore {
                     let lock = self
                         .download(registry, id, layer, progress, download_lock)
                         .await?;
-                    if !lock.downgrade().map_err(|error| self.failure(error))?
+                    if !lock.downgrade().map_err(|error| self.store_error(error))?
                         || !self.layers.has(id)
                     {
                         continue; // another process removed the layer meanwhile
@@ -256,6 +258,7 @@ impl ImageStore {
         }
     }
 
+    /// Downloads, unpacks and verifies a layer, and adds it to the store. Returns the layer's lock.
     async fn download(
         &self,
         registry: &Registry,
@@ -265,15 +268,15 @@ impl ImageStore {
         download_lock: DownloadLock,
     ) -> Result<Lock, ImageError> {
         let digest = layer.digest.clone();
-        let (download, mut pieces) = pipe(&digest, layer.size);
+        let (download, mut reader) = pipe(&digest, layer.size);
         let (store, id) = (self.clone(), id.clone());
         let unpack = move || {
-            let part = store
+            let partial_layer = store
                 .layers
                 .begin(download_lock.name())
-                .map_err(|error| store.failure(error))?;
-            let (diff_id, unpacked) = layer::unpack(&mut pieces, &part.content())?;
-            let downloaded_digest = pieces.digest();
+                .map_err(|error| store.store_error(error))?;
+            let (diff_id, summary) = layer::unpack(&mut reader, &partial_layer.content())?;
+            let downloaded_digest = reader.digest();
             if downloaded_digest != digest || diff_id != id {
                 let reason = format!(
                     "layer {digest} arrived with the digest {downloaded_digest} and the diff id {diff_id} (expected {id}); its source is damaged"
@@ -281,7 +284,7 @@ impl ImageStore {
                 return Err(ImageError::Corrupt(reason));
             }
             let layer_lock = store.layers.wait_for_lock(&id);
-            let lock = match layer_lock.map_err(|error| store.failure(error))? {
+            let lock = match layer_lock.map_err(|error| store.store_error(error))? {
                 // A pull from another registry has finished first.
                 LayerLock::Present(lock) => return Ok(lock),
                 LayerLock::Missing(lock) => lock,
@@ -291,15 +294,15 @@ impl ImageStore {
             };
             store
                 .layers
-                .commit(part, &id, &unpacked)
-                .map_err(|error| store.failure(error))?;
+                .commit(partial_layer, &id, &summary)
+                .map_err(|error| store.store_error(error))?;
             Ok(lock)
         };
         let unpacking = run_blocking(unpack);
         let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);
-        let (downloaded, unpacked) =
+        let (download_result, unpack_result) =
             tokio::join!(registry.download(download, on_received), unpacking);
-        downloaded.and(unpacked)
+        download_result.and(unpack_result)
     }
 }
 

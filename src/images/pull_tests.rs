@@ -13,28 +13,28 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::testing::registry::{Answer, DockerRegistry, PackedImage, Request, Server};
-use crate::testing::{Mounted, Tar};
+use crate::testing::{Tar, TempMount};
 use crate::{Credentials, Digest, Image, ImageError, ImageStore, Options, Progress, Timeouts};
 
-struct Store {
-    store: ImageStore,
+struct TestStore {
+    inner: ImageStore,
     directory: TempDir,
 }
 
-impl Store {
+impl TestStore {
     fn new() -> Self {
-        Self::with(Options::default())
+        Self::with_options(Options::default())
     }
 
     /// A store with timeouts that are short enough for a test.
-    fn with(options: Options) -> Self {
+    fn with_options(options: Options) -> Self {
         let timeouts = Timeouts {
             connect: Duration::from_secs(2),
             response: Duration::from_secs(2),
             stall: Duration::from_millis(500),
         };
         let directory = TempDir::new().unwrap();
-        let store = ImageStore::open(
+        let inner = ImageStore::open(
             directory.path(),
             Options {
                 timeouts,
@@ -42,15 +42,20 @@ impl Store {
             },
         )
         .unwrap();
-        Self { store, directory }
+        Self { inner, directory }
     }
 
     async fn pull(&self, name: &str) -> Result<Image, ImageError> {
-        self.pull_as(name, &Credentials::default()).await
+        self.pull_with_credentials(name, &Credentials::default())
+            .await
     }
 
-    async fn pull_as(&self, name: &str, credentials: &Credentials) -> Result<Image, ImageError> {
-        self.store
+    async fn pull_with_credentials(
+        &self,
+        name: &str,
+        credentials: &Credentials,
+    ) -> Result<Image, ImageError> {
+        self.inner
             .pull(name, credentials, &watch::Sender::new(Progress::default()))
             .await
     }
@@ -64,8 +69,8 @@ impl Store {
     }
 }
 
-fn mounted(image: &Image) -> Mounted {
-    Mounted::overlay(
+fn mount_image(image: &Image) -> TempMount {
+    TempMount::overlay(
         &image
             .layers
             .iter()
@@ -98,16 +103,16 @@ async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
     let above = Tar::default().file(".wh.b", "").file("c", &content);
     let packed = PackedImage::new(&[below, above]);
     registry.push("team/app", "1", &packed);
-    let store = Store::new();
+    let store = TestStore::new();
     let name = format!("{}/team/app:1", registry.address);
-    assert_eq!(store.store.find(&name).unwrap(), None);
+    assert_eq!(store.inner.find(&name).unwrap(), None);
     let image = store.pull(&name).await.unwrap();
     assert_eq!(
         (&image.id, &image.digest),
         (&packed.id, &Digest::of(&packed.manifest))
     );
     assert_eq!(image.config.entrypoint, ["/a"]);
-    let root = mounted(&image);
+    let root = mount_image(&image);
     assert_eq!(
         fs::read_to_string(root.0.path().join("c")).unwrap(),
         content
@@ -123,21 +128,21 @@ async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
         image.digest.as_str(),
     ] {
         assert_eq!(
-            store.store.find(name).unwrap().as_ref(),
+            store.inner.find(name).unwrap().as_ref(),
             Some(&image),
             "{name}"
         );
     }
-    assert_eq!(store.store.list().unwrap(), [image]);
+    assert_eq!(store.inner.list().unwrap(), [image]);
     let again = store.pull(&by_digest).await.unwrap();
     assert_eq!(again.names, [name.clone(), by_digest]);
-    let missing = store
+    let error = store
         .pull(&format!("{}/team/app:2", registry.address))
         .await
         .unwrap_err();
     assert!(
-        matches!(&missing, ImageError::NotFound(text) if text.contains("team/app")),
-        "{missing}"
+        matches!(&error, ImageError::NotFound(text) if text.contains("team/app")),
+        "{error}"
     );
 }
 
@@ -149,14 +154,14 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
             packed.id.clone(),
             packed.blobs.values().map(Vec::len).max().unwrap(),
         );
-        let tries = AtomicUsize::new(0);
+        let attempts = AtomicUsize::new(0);
         let server = Server::start(move |request| {
             let answer = packed.answer(&request.path);
             if !request.path.contains("/blobs/") || request.path.contains(id.as_str()) {
                 return answer;
             }
             let answer = if supports_ranges {
-                answer.ranged(request.range_start())
+                answer.starting_at(request.range_start())
             } else {
                 answer
             };
@@ -165,7 +170,7 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
                 * if supports_ranges {
                     1
                 } else {
-                    1 + tries.fetch_add(1, Ordering::Relaxed)
+                    1 + attempts.fetch_add(1, Ordering::Relaxed)
                 };
             if behaviour == "breaks" {
                 answer.breaks_after(bytes)
@@ -173,7 +178,7 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
                 answer.stalls_after(bytes)
             }
         });
-        let store = Store::new();
+        let store = TestStore::new();
         let image = store.pull(&format!("{}/a", server.address)).await.unwrap();
         let content = fs::read_to_string(image.layers[0].join("a")).unwrap();
         assert_eq!(
@@ -205,12 +210,12 @@ async fn a_download_without_progress_fails() {
         let answer = packed.answer(&request.path);
         let is_layer = request.path.contains("/blobs/") && !request.path.contains(id.as_str());
         if is_layer {
-            answer.ranged(request.range_start()).breaks_after(0)
+            answer.starting_at(request.range_start()).breaks_after(0)
         } else {
             answer
         }
     });
-    let store = Store::new();
+    let store = TestStore::new();
     let error = store
         .pull(&format!("{}/a", server.address))
         .await
@@ -257,39 +262,40 @@ async fn a_corrupt_blob_is_refused_and_leaves_no_files() {
             .clone();
         corrupt(&mut packed, &layer);
         let server = Server::start(move |request| packed.answer(&request.path));
-        let store = Store::new();
+        let store = TestStore::new();
         let error = store
             .pull(&format!("{}/a", server.address))
             .await
             .unwrap_err();
         assert!(matches!(error, ImageError::Corrupt(_)), "{case}: {error}");
         assert_eq!(store.layers(), [""; 0], "{case}");
-        assert_eq!(store.store.list().unwrap(), []);
+        assert_eq!(store.inner.list().unwrap(), []);
     }
 }
 
 #[tokio::test]
 async fn a_pull_that_does_not_fit_on_the_disk_fails_and_leaves_no_files() {
-    let disk = Mounted::new("tmpfs", "size=256k");
+    let disk = TempMount::new("tmpfs", "size=256k");
     let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
     let pull = async |content: &str| {
         let packed = PackedImage::new(&[Tar::default().file("a", content)]);
         let server = Server::start(move |request| packed.answer(&request.path));
         let progress = watch::Sender::new(Progress::default());
         let name = format!("{}/a", server.address);
-        let pulled = store.pull(&name, &Credentials::default(), &progress).await;
+        let result = store.pull(&name, &Credentials::default(), &progress).await;
         let received = progress.borrow().received;
-        (pulled, received > 0)
+        (result, received > 0)
     };
-    // The second layer compresses well, so its download starts, and the disk fills up during unpacking.
+    // The first content is refused before the download. The second compresses well, so its download starts, and the
+    // disk fills up during unpacking.
     for (content, reason, should_have_received) in [
         (random_text(400_000), "MiB free", false),
         ("a".repeat(400_000), "no room for the image", true),
     ] {
-        let (pulled, has_received) = pull(&content).await;
+        let (result, has_received) = pull(&content).await;
         assert!(
-            matches!(&pulled, Err(ImageError::DiskFull(text)) if text.contains(reason)),
-            "{pulled:?}"
+            matches!(&result, Err(ImageError::DiskFull(text)) if text.contains(reason)),
+            "{result:?}"
         );
         assert_eq!(has_received, should_have_received, "{reason}");
         let layers = fs::read_dir(disk.0.path().join("layers")).unwrap();
@@ -302,18 +308,19 @@ async fn a_pull_that_does_not_fit_on_the_disk_fails_and_leaves_no_files() {
 fn registry_with_auth() -> Server {
     let packed = PackedImage::new(&[Tar::default().file("a", "a")]);
     let address = std::sync::OnceLock::new();
-    let tokens = AtomicUsize::new(0);
+    let token_count = AtomicUsize::new(0);
     Server::start(move |request| {
         let host = address.get_or_init(|| request.headers["host"].clone());
         let authorization = request.headers.get("authorization").map(String::as_str);
         if request.path.starts_with("/token") {
+            // `bWU6c2VjcmV0` is `me:secret` in base64.
             let is_valid_login = authorization == Some("Basic bWU6c2VjcmV0")
                 || request.body.contains("refresh_token=identity");
             assert!(
                 format!("{}{}", request.path, request.body).contains("repository%3Aa%3Apull"),
                 "{request:?}"
             );
-            let number = tokens.fetch_add(1, Ordering::Relaxed);
+            let number = token_count.fetch_add(1, Ordering::Relaxed);
             let token = json!({"token": if is_valid_login { format!("good{number}") } else { "anonymous".to_owned() }});
             return Answer::new(200, token.to_string().as_bytes());
         }
@@ -331,23 +338,26 @@ fn registry_with_auth() -> Server {
 async fn a_token_is_fetched_with_valid_credentials() {
     let secret = |server: &Server, login: serde_json::Value| {
         let auths = BTreeMap::from([(server.address.clone(), login)]);
-        Credentials::of_secret(json!({"auths": auths}).to_string().as_bytes()).unwrap()
+        Credentials::from_secret(json!({"auths": auths}).to_string().as_bytes()).unwrap()
     };
     for login in [
         json!({"auth": "bWU6c2VjcmV0"}),
         json!({"identitytoken": "identity"}),
     ] {
         let server = registry_with_auth();
-        let image = Store::new()
-            .pull_as(&format!("{}/a", server.address), &secret(&server, login))
+        let image = TestStore::new()
+            .pull_with_credentials(&format!("{}/a", server.address), &secret(&server, login))
             .await;
         assert_eq!(image.unwrap().layers.len(), 1);
     }
     let server = registry_with_auth();
     let name = format!("{}/a", server.address);
-    let wrong = secret(&server, json!({"username": "me", "password": "wrong"}));
-    for credentials in [wrong, Credentials::default()] {
-        let error = Store::new().pull_as(&name, &credentials).await.unwrap_err();
+    let wrong_credentials = secret(&server, json!({"username": "me", "password": "wrong"}));
+    for credentials in [wrong_credentials, Credentials::default()] {
+        let error = TestStore::new()
+            .pull_with_credentials(&name, &credentials)
+            .await
+            .unwrap_err();
         assert!(
             matches!(&error, ImageError::Unauthorized(text) if text.contains("imagePullSecrets")),
             "{error}"
@@ -361,9 +371,12 @@ async fn a_host_behind_a_redirect_does_not_get_the_password() {
     let target = format!("http://{}/v2/a/manifests/latest", other.address);
     let registry = Server::start(move |_| Answer::new(307, b"").header("location", &target));
     let secret = json!({"auths": {&registry.address: {"auth": "bWU6c2VjcmV0"}}});
-    let login = Credentials::of_secret(secret.to_string().as_bytes()).unwrap();
+    let login = Credentials::from_secret(secret.to_string().as_bytes()).unwrap();
     let name = format!("{}/a", registry.address);
-    Store::new().pull_as(&name, &login).await.unwrap_err();
+    TestStore::new()
+        .pull_with_credentials(&name, &login)
+        .await
+        .unwrap_err();
     let requests = other.requests();
     assert!(!requests.is_empty());
     assert!(
@@ -376,27 +389,27 @@ async fn a_host_behind_a_redirect_does_not_get_the_password() {
 #[tokio::test]
 async fn mirrors_are_asked_first_and_in_order() {
     let packed = PackedImage::new(&[Tar::default().file("a", "a")]);
-    let empty = Server::start(|_| Answer::new(404, b"{}"));
+    let empty_mirror = Server::start(|_| Answer::new(404, b"{}"));
     let server = Server::start(move |request| packed.answer(&request.path));
-    let dead = "http://127.0.0.1:1".to_owned();
+    let unreachable_mirror = "http://127.0.0.1:1".to_owned();
     let mirrors = vec![
-        dead,
-        format!("http://{}", empty.address),
+        unreachable_mirror,
+        format!("http://{}", empty_mirror.address),
         format!("http://{}/hub", server.address),
     ];
     let mirrors = BTreeMap::from([("docker.io".to_owned(), mirrors)]);
-    let store = Store::with(Options {
+    let store = TestStore::with_options(Options {
         mirrors,
         ..Options::default()
     });
     let image = store.pull("a:1").await.unwrap();
     assert_eq!(image.names, ["docker.io/library/a:1"]);
     assert!(
-        empty.requests()[0]
+        empty_mirror.requests()[0]
             .path
             .starts_with("/v2/library/a/manifests/1"),
         "{:?}",
-        empty.requests()
+        empty_mirror.requests()
     );
     let requests = server.requests();
     assert!(
@@ -411,7 +424,7 @@ async fn mirrors_are_asked_first_and_in_order() {
 async fn an_image_for_another_architecture_is_refused_and_the_error_names_it() {
     let packed = PackedImage::for_platform(&[Tar::default().file("a", "a")], "m68k");
     let server = Server::start(move |request| packed.answer(&request.path));
-    let error = Store::new()
+    let error = TestStore::new()
         .pull(&format!("{}/a", server.address))
         .await
         .unwrap_err();
@@ -426,7 +439,7 @@ async fn concurrent_pulls_download_a_layer_only_once() {
     let packed = PackedImage::new(&[Tar::default().file("a", &random_text(300_000))]);
     let id = packed.id.clone();
     let server = Server::start(move |request| packed.answer(&request.path));
-    let store = Store::new();
+    let store = TestStore::new();
     let name = format!("{}/a", server.address);
     let (one, other) = tokio::join!(store.pull(&name), store.pull(&name));
     assert_eq!(one.unwrap(), other.unwrap());
@@ -438,30 +451,31 @@ async fn concurrent_pulls_download_a_layer_only_once() {
 #[tokio::test]
 async fn a_stalled_download_does_not_block_pulling_the_layer_from_another_registry() {
     let packed = || PackedImage::new(&[Tar::default().file("a", &random_text(10_000))]);
-    let (slow, quick) = (packed(), packed());
-    let stalling = Server::start(move |request| {
-        let answer = slow.answer(&request.path);
-        let is_layer = request.path.contains("/blobs/") && !request.path.contains(slow.id.as_str());
+    let (stalling_image, working_image) = (packed(), packed());
+    let stalling_registry = Server::start(move |request| {
+        let answer = stalling_image.answer(&request.path);
+        let is_layer =
+            request.path.contains("/blobs/") && !request.path.contains(stalling_image.id.as_str());
         if is_layer {
             answer.stalls_after(0)
         } else {
             answer
         }
     });
-    let honest = Server::start(move |request| quick.answer(&request.path));
-    let store = Store::new();
-    let second = async {
+    let working_registry = Server::start(move |request| working_image.answer(&request.path));
+    let store = TestStore::new();
+    let second_pull = async {
         // Wait until the first pull has begun to unpack.
         while store.layers().is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        store.pull(&format!("{}/a", honest.address)).await
+        store.pull(&format!("{}/a", working_registry.address)).await
     };
-    let name = format!("{}/a", stalling.address);
+    let name = format!("{}/a", stalling_registry.address);
     tokio::select! {
         biased;
         first = store.pull(&name) => panic!("the second pull should finish before the stalled one, which returned {first:?}"),
-        image = second => assert!(image.unwrap().layers[0].join("a").exists()),
+        image = second_pull => assert!(image.unwrap().layers[0].join("a").exists()),
     }
 }
 
@@ -472,19 +486,19 @@ async fn unchanged_image_is_not_pulled_again() {
     let server = Server::start(move |request| {
         // From the second HEAD request on, the tag resolves to another image.
         let is_head = request.method == "HEAD";
-        let before = head_count.fetch_add(usize::from(is_head), Ordering::Relaxed);
-        let image = packed(if before == 0 { "old" } else { "new" });
+        let earlier_heads = head_count.fetch_add(usize::from(is_head), Ordering::Relaxed);
+        let image = packed(if earlier_heads == 0 { "old" } else { "new" });
         let digest = Digest::of(&image.manifest);
         image
             .answer(&request.path)
             .header("docker-content-digest", digest.as_str())
     });
-    let store = Store::new();
+    let store = TestStore::new();
     let name = format!("{}/a", server.address);
     let first = store.pull(&name).await.unwrap();
-    let before = server.requests().len();
+    let earlier_requests = server.requests().len();
     assert_eq!(store.pull(&name).await.unwrap(), first);
-    let methods: Vec<_> = server.requests()[before..]
+    let methods: Vec<_> = server.requests()[earlier_requests..]
         .iter()
         .map(|request| request.method.clone())
         .collect();
@@ -492,31 +506,38 @@ async fn unchanged_image_is_not_pulled_again() {
     let newer = store.pull(&name).await.unwrap();
     assert_ne!(newer.id, first.id);
     assert_eq!(
-        store.store.find(first.id.as_str()).unwrap().unwrap().names,
+        store.inner.find(first.id.as_str()).unwrap().unwrap().names,
         [""; 0]
     );
 }
 
+/// A layer may have files in a directory without having an entry for the directory itself. The directory must then
+/// keep its mode from the lower layers, and a link to a directory must stay a link.
 #[tokio::test]
 async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
-    let links = Tar::default()
+    let base_layer = Tar::default()
         .directory("tmp/")
         .directory("usr/lib/")
         .file("usr/lib/libc", "c")
         .symlink("lib", "usr/lib");
-    let twice = || Tar::default().file("twice", "2");
+    let repeated_layer = || Tar::default().file("twice", "2");
     let without_parents = Tar::default()
         .file("tmp/a", "a")
         .file("lib/module/b", "b")
         .directory("lib/described/")
         .file("lib/described/c", "c");
-    let later = Tar::default().file("usr/lib/module/b", "newer");
-    let packed = PackedImage::new(&[links, twice(), without_parents, twice(), later]);
+    let top_layer = Tar::default().file("usr/lib/module/b", "newer");
+    let packed = PackedImage::new(&[
+        base_layer,
+        repeated_layer(),
+        without_parents,
+        repeated_layer(),
+        top_layer,
+    ]);
     let server = Server::start(move |request| packed.answer(&request.path));
-    let image = Store::new();
-    let store = image;
+    let store = TestStore::new();
     let image = store.pull(&format!("{}/a", server.address)).await.unwrap();
-    let root = mounted(&image);
+    let root = mount_image(&image);
     let path = |path: &str| root.0.path().join(path);
     assert_eq!(
         fs::metadata(path("tmp")).unwrap().permissions().mode() & 0o7777,

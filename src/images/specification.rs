@@ -18,14 +18,14 @@ pub(crate) struct Descriptor {
     /// The size in bytes.
     pub size: u64,
     #[serde(default)]
-    pub platform: Option<Target>,
+    pub platform: Option<TargetPlatform>,
     #[serde(default, deserialize_with = "or_default")]
     pub annotations: BTreeMap<String, String>,
 }
 
 /// The platform that an image is built for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(crate) struct Target {
+pub(crate) struct TargetPlatform {
     #[serde(default, deserialize_with = "or_default")]
     pub os: String,
     #[serde(default, deserialize_with = "or_default")]
@@ -48,19 +48,20 @@ pub(crate) struct Index {
     pub manifests: Vec<Descriptor>,
 }
 
-/// The document that a manifest's `config` field refers to.
+/// The document that a manifest's `config` field refers to. Its own `config` field holds the defaults for containers.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Configuration {
     #[serde(flatten)]
-    pub target: Target,
+    pub target: TargetPlatform,
     #[serde(default, deserialize_with = "or_default")]
     pub config: ImageConfig,
     pub rootfs: RootFs,
 }
 
+/// The layers that make up the image's root file system.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct RootFs {
-    /// The digests of the unpacked layers.
+    /// The digests of the layers' uncompressed tar archives.
     #[serde(default, deserialize_with = "or_default")]
     pub diff_ids: Vec<Digest>,
 }
@@ -72,7 +73,7 @@ pub struct ImageConfig {
     /// The user, such as `USER`, `UID` or `USER:GROUP`. Names refer to the image's own `/etc/passwd` and `/etc/group`.
     #[serde(deserialize_with = "or_default")]
     pub user: String,
-    /// `NAME=VALUE`.
+    /// The environment variables, each as `NAME=VALUE`.
     #[serde(deserialize_with = "or_default")]
     pub env: Vec<String>,
     /// The program to run. A pod's `command` replaces both `entrypoint` and `cmd`.
@@ -88,13 +89,14 @@ pub struct ImageConfig {
     #[serde(deserialize_with = "or_default")]
     pub stop_signal: String,
     /// Directories that the image declares as volumes.
-    #[serde(deserialize_with = "keys")]
+    #[serde(deserialize_with = "map_keys")]
     pub volumes: BTreeSet<String>,
     /// Arbitrary metadata.
     #[serde(deserialize_with = "or_default")]
     pub labels: BTreeMap<String, String>,
 }
 
+/// Reads `null` as the type's default value.
 fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     from: D,
 ) -> Result<T, D::Error> {
@@ -102,7 +104,7 @@ fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
 }
 
 /// Reads a set, which Go writes as a map with empty values.
-fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeSet<String>, D::Error> {
+fn map_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeSet<String>, D::Error> {
     let map: BTreeMap<String, serde_json::Value> = or_default(from)?;
     Ok(map.into_keys().collect())
 }

@@ -9,7 +9,7 @@ use crate::ImageError;
 use crate::catalog::{Catalog, CatalogFiles, NameTarget, Origin, StoredImage};
 use crate::correction::Correction;
 use crate::digest::Digest;
-use crate::layer::Unpacked;
+use crate::layer::LayerSummary;
 use crate::layers::{LayerLock, Layers};
 use crate::lock::Lock;
 use crate::manifest::ImageDescription;
@@ -23,7 +23,7 @@ pub type ImageId = Digest;
 /// How images are found and chosen.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The mirror URLs of each registry (`docker.io`), which are tried in order before the registry itself. Examples:
+    /// Mirror URLs by registry name, such as `docker.io`. They are tried in order before the registry itself. Examples:
     /// `https://mirror.example`, `http://10.0.0.2:5000`. A path in the URL is a prefix for repository names.
     pub mirrors: BTreeMap<String, Vec<String>>,
     /// The platform for which images are chosen.
@@ -56,7 +56,7 @@ pub struct Image {
     pub layers: Vec<PathBuf>,
     /// Entry point, environment, user and more.
     pub config: ImageConfig,
-    /// The unpacked size, including shared layers.
+    /// The unpacked size, including layers that other images also use.
     pub bytes: u64,
 }
 
@@ -106,7 +106,7 @@ impl ImageStore {
             let catalog_files = CatalogFiles::open(directory, layers.lock_file("catalog"))?;
             Ok((layers, catalog_files))
         };
-        let (layers, catalog_files) = open().map_err(|source| failure(directory, source))?;
+        let (layers, catalog_files) = open().map_err(|source| store_error(directory, source))?;
         Ok(Self {
             directory: directory.to_owned(),
             options: Arc::new(options),
@@ -115,39 +115,39 @@ impl ImageStore {
         })
     }
 
-    /// Returns the image with this name, digest or id, if all its layers are present. Updates the image's last use.
+    /// Returns the image with this name, digest or id, if all its layers are present. Marks the image as used now.
     pub fn find(&self, name: &str) -> Result<Option<Image>, StoreError> {
-        let found = self.find_in_catalog(name).or_else(absent_if_missing);
-        found.map_err(|error| self.failure(error))
+        let found = self.find_in_catalog(name).or_else(none_if_not_found);
+        found.map_err(|error| self.store_error(error))
     }
 
-    /// All images, by id.
+    /// All images whose layers are present, sorted by id.
     pub fn list(&self) -> Result<Vec<Image>, StoreError> {
         let list = || {
             let catalog = self.catalog_files.read()?;
-            let complete = catalog
+            let complete_images = catalog
                 .images
                 .iter()
                 .filter(|(_, image)| self.is_complete(image));
-            let image = |(id, image)| {
-                self.image(&catalog, id, image)
+            let load = |(id, image)| {
+                self.load_image(&catalog, id, image)
                     .map(Some)
-                    .or_else(absent_if_missing)
+                    .or_else(none_if_not_found)
             };
-            complete
-                .filter_map(|entry| image(entry).transpose())
+            complete_images
+                .filter_map(|entry| load(entry).transpose())
                 .collect::<io::Result<_>>()
         };
-        list().map_err(|error| self.failure(error))
+        list().map_err(|error| self.store_error(error))
     }
 
     fn find_in_catalog(&self, name: &str) -> io::Result<Option<Image>> {
         let catalog = self.catalog_files.read()?;
-        let Some((id, stored)) = self.lookup(&catalog, name) else {
+        let Some((id, stored)) = self.lookup_complete(&catalog, name) else {
             return Ok(None);
         };
         self.catalog_files.touch(&id)?;
-        self.image(&catalog, &id, stored).map(Some)
+        self.load_image(&catalog, &id, stored).map(Some)
     }
 
     /// The digest that a full name resolved to when it was pulled.
@@ -155,12 +155,12 @@ impl ImageStore {
         let catalog = self
             .catalog_files
             .read()
-            .map_err(|error| self.failure(error))?;
+            .map_err(|error| self.store_error(error))?;
         Ok(catalog.names.get(name).map(|target| target.digest.clone()))
     }
 
     /// Looks up an image whose layers are all present.
-    pub(crate) fn lookup<'a>(
+    pub(crate) fn lookup_complete<'a>(
         &self,
         catalog: &'a Catalog,
         name: &str,
@@ -177,7 +177,8 @@ impl ImageStore {
         image.layers.iter().all(|layer| self.layers.has(layer))
     }
 
-    pub(crate) fn image(
+    /// Builds an [`Image`] from its catalog entry and its configuration file.
+    pub(crate) fn load_image(
         &self,
         catalog: &Catalog,
         id: &ImageId,
@@ -185,15 +186,15 @@ impl ImageStore {
     ) -> io::Result<Image> {
         let config: Configuration =
             serde_json::from_slice(&self.catalog_files.read_configuration(id)?)?;
-        let named = catalog.names.iter().filter(|(_, named)| named.id == *id);
-        let digest = named
+        let names = catalog.names.iter().filter(|(_, target)| target.id == *id);
+        let digest = names
             .clone()
             .next()
-            .map_or(&stored.manifest, |(_, named)| &named.digest);
+            .map_or(&stored.manifest, |(_, target)| &target.digest);
         Ok(Image {
             id: id.clone(),
             digest: digest.clone(),
-            names: named.map(|(name, _)| name.clone()).collect(),
+            names: names.map(|(name, _)| name.clone()).collect(),
             layers: stored
                 .layers
                 .iter()
@@ -214,13 +215,13 @@ impl ImageStore {
     ) -> Result<Image, ImageError> {
         let record_image = || {
             let mut locks = locks; // until the image is recorded, only the locks protect its layers from removal
-            let layers = self.mount_stack(&image.layers, &mut locks)?;
+            let layers = self.layers_to_mount(&image.layers, &mut locks)?;
             let bytes = layers
                 .iter()
                 .map(|id| self.layers.metadata(id).map(|metadata| metadata.bytes));
             let bytes = bytes.sum::<io::Result<u64>>()?;
             if origin == Origin::Archive {
-                self.layers.sync()?; // there may be no other copy
+                self.layers.sync()?; // an imported image cannot be pulled again after a crash
             }
             self.catalog_files.change(|catalog| {
                 self.catalog_files
@@ -235,8 +236,9 @@ impl ImageStore {
                     if existing.origin == Origin::Archive {
                         stored.origin = existing.origin; // an imported image must stay exempt from garbage collection
                     }
+                    // If an imported archive has no manifest, the id stands in for the manifest's digest.
                     if stored.manifest == image.id {
-                        stored.manifest = existing.manifest.clone(); // the archive had no manifest, so keep the known one
+                        stored.manifest = existing.manifest.clone();
                     }
                 }
                 catalog.images.insert(image.id.clone(), stored.clone());
@@ -247,14 +249,15 @@ impl ImageStore {
                     };
                     catalog.names.insert(name.clone(), target);
                 }
-                self.image(catalog, &image.id, &stored)
+                self.load_image(catalog, &image.id, &stored)
             })
         };
-        record_image().map_err(|error| self.failure(error).into())
+        record_image().map_err(|error| self.store_error(error).into())
     }
 
-    /// Returns the layers to mount for an image: the image's own layers, and any correction layers (see `correction.rs`).
-    fn mount_stack(&self, layers: &[Digest], locks: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
+    /// Returns the layers to mount for an image: the image's own layers, and any correction layers. A correction layer
+    /// repairs the directories for which a layer's archive has no entry (see `correction.rs`).
+    fn layers_to_mount(&self, layers: &[Digest], locks: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
         let mut stack: Vec<Digest> = Vec::new();
         for (index, id) in layers.iter().enumerate() {
             if layers[index + 1..].contains(id) {
@@ -275,6 +278,7 @@ impl ImageStore {
         Ok(stack)
     }
 
+    /// Writes a correction layer unless it exists, and returns the lock that protects it from removal.
     fn ensure_correction(&self, id: &Digest, correction: &Correction) -> io::Result<Lock> {
         loop {
             let lock = match self.layers.wait_for_lock(id)? {
@@ -282,23 +286,25 @@ impl ImageStore {
                 LayerLock::Missing(lock) => lock,
                 LayerLock::Busy => continue,
             };
-            let part = self.layers.begin(id.hex())?;
-            correction.write(&part.content())?;
-            self.layers.commit(part, id, &Unpacked::default())?;
+            let partial_layer = self.layers.begin(id.hex())?;
+            correction.write(&partial_layer.content())?;
+            self.layers
+                .commit(partial_layer, id, &LayerSummary::default())?;
             if lock.downgrade()? && self.layers.has(id) {
                 return Ok(lock);
             }
         }
     }
 
-    pub(crate) fn failure(&self, source: io::Error) -> StoreError {
-        failure(&self.directory, source)
+    /// Adds the store's path to an I/O error.
+    pub(crate) fn store_error(&self, source: io::Error) -> StoreError {
+        store_error(&self.directory, source)
     }
 }
 
 /// Treats a missing configuration file as a missing image. The file was either just removed or lost in a crash. The next
 /// pull restores the file.
-fn absent_if_missing<T>(error: io::Error) -> io::Result<Option<T>> {
+fn none_if_not_found<T>(error: io::Error) -> io::Result<Option<T>> {
     if error.kind() == io::ErrorKind::NotFound {
         Ok(None)
     } else {
@@ -306,7 +312,7 @@ fn absent_if_missing<T>(error: io::Error) -> io::Result<Option<T>> {
     }
 }
 
-fn failure(directory: &Path, source: io::Error) -> StoreError {
+fn store_error(directory: &Path, source: io::Error) -> StoreError {
     StoreError {
         path: directory.display().to_string(),
         source,

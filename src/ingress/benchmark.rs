@@ -30,16 +30,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const ROUNDS: usize = 5;
 const ROUND_SECONDS: u32 = 4;
 const CONNECTIONS: u32 = 64;
-const BACKEND: &str = "127.0.0.1:18090";
-const NGINX: &str = "127.0.0.1:18091";
-const KAGERO_PROXY: &str = "127.0.0.1:18092";
+const PROXY_PROCESSOR: &str = "0";
+/// The processor for the backend and for `wrk`.
+const LOAD_PROCESSOR: &str = "1";
+const BACKEND_ADDRESS: &str = "127.0.0.1:18090";
+const NGINX_ADDRESS: &str = "127.0.0.1:18091";
+const KAGERO_ADDRESS: &str = "127.0.0.1:18092";
 
-/// An observer that ignores all answers.
+/// An observer that ignores all responses.
 #[derive(Debug)]
 struct NoObserver;
 
 impl Observer for NoObserver {
-    fn on_answer(&self, _: u16, _: Duration) {}
+    fn on_response(&self, _: u16, _: Duration) {}
 }
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -49,7 +52,7 @@ struct ChildGuard(Child);
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // It may have ended already.
+        // Ignore errors: the process may have ended already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -64,14 +67,26 @@ fn main() -> Result<()> {
     let backend_config = "keepalive_requests 1000000000; location / { return 200 hello; }";
     let proxy_config = "keepalive_requests 1000000000; location / { proxy_pass http://web; proxy_http_version 1.1; \
         proxy_set_header Connection ''; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; }";
-    let _backend = start_nginx(config_dir.path(), "backend", BACKEND, backend_config, "1")?;
-    let _nginx = start_nginx(config_dir.path(), "proxy", NGINX, proxy_config, "0")?;
-    let _kagero = spawn_on_processor("0", &[&own_executable, "serve"])?;
+    let _backend = start_nginx(
+        config_dir.path(),
+        "backend",
+        BACKEND_ADDRESS,
+        backend_config,
+        LOAD_PROCESSOR,
+    )?;
+    let _nginx = start_nginx(
+        config_dir.path(),
+        "proxy",
+        NGINX_ADDRESS,
+        proxy_config,
+        PROXY_PROCESSOR,
+    )?;
+    let _kagero = spawn_on_processor(PROXY_PROCESSOR, &[&own_executable, "serve"])?;
     thread::sleep(Duration::from_secs(1));
     let (mut nginx_results, mut kagero_results) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        nginx_results.push(run_load(NGINX)?);
-        kagero_results.push(run_load(KAGERO_PROXY)?);
+        nginx_results.push(run_load(NGINX_ADDRESS)?);
+        kagero_results.push(run_load(KAGERO_ADDRESS)?);
     }
     for (name, results) in [
         ("nginx", &mut nginx_results),
@@ -91,11 +106,12 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Runs this crate's proxy. The benchmark starts itself a second time with the argument `serve` to get here.
+/// Runs this crate's proxy. The benchmark starts itself a second time with the argument `serve`, and that process calls
+/// this function.
 fn serve() -> Result<()> {
     let route = Route {
         name: "backend".to_owned(),
-        endpoints: [BACKEND.to_owned()].into(),
+        endpoints: [BACKEND_ADDRESS.to_owned()].into(),
         read_timeout: Duration::from_secs(60),
         ..Route::default()
     };
@@ -111,13 +127,13 @@ fn serve() -> Result<()> {
         challenges: BTreeMap::new(),
     };
     let listeners = Listeners {
-        http: bind(KAGERO_PROXY.parse()?)?,
+        http: bind(KAGERO_ADDRESS.parse()?)?,
         https: bind("127.0.0.1:0".parse()?)?,
     };
     let settings = Settings {
         threads: 1,
         connections_max: 1_000,
-        guard: |work| work,
+        catch_panics: |task| task,
         observer: Arc::new(NoObserver),
     };
     let _proxy = Proxy::start(&listeners, state, settings)?;
@@ -142,7 +158,7 @@ fn start_nginx(
         "worker_processes 1; daemon off; master_process off; pid {directory}/pid; error_log stderr crit;\n\
          events {{ worker_connections 4096; }}\n\
          http {{ access_log off; {}\n\
-         upstream web {{ server {BACKEND}; keepalive 64; keepalive_requests 1000000000; }}\n\
+         upstream web {{ server {BACKEND_ADDRESS}; keepalive 64; keepalive_requests 1000000000; }}\n\
          server {{ listen {address}; {server_config} }} }}\n",
         temp_paths.join(" ")
     );
@@ -169,7 +185,7 @@ fn run_load(address: &str) -> Result<(f64, f64)> {
     let output = Command::new("taskset")
         .args([
             "-c",
-            "1",
+            LOAD_PROCESSOR,
             "wrk",
             "-t1",
             &connections,
@@ -190,7 +206,7 @@ fn run_load(address: &str) -> Result<(f64, f64)> {
             .trim())
     };
     let p99_latency = field("99%")?;
-    let (number, factor) = match p99_latency.strip_suffix("us") {
+    let (number, ms_per_unit) = match p99_latency.strip_suffix("us") {
         Some(number) => (number, 0.001),
         None => match p99_latency.strip_suffix("ms") {
             Some(number) => (number, 1.0),
@@ -199,7 +215,7 @@ fn run_load(address: &str) -> Result<(f64, f64)> {
     };
     Ok((
         field("Requests/sec:")?.parse()?,
-        number.parse::<f64>()? * factor,
+        number.parse::<f64>()? * ms_per_unit,
     ))
 }
 

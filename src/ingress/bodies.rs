@@ -32,16 +32,17 @@ pub(crate) fn text_body(text: impl Into<Bytes>) -> ResponseBody {
     text.map_err(|never| match never {}).boxed_unsync()
 }
 
-/// How far the request's body has been read. The task that waits for the backend's answer uses this for its timeout.
+/// Records when the request's body was last read, and whether it exceeded the size limit. The task that waits for the
+/// backend's response computes its timeout from this record.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct UploadProgress {
     started_at: Instant,
     /// When the last chunk was read, in milliseconds after `started_at`.
     last_read_ms: AtomicU64,
     is_too_long: AtomicBool,
 }
 
-impl Progress {
+impl UploadProgress {
     fn new() -> Arc<Self> {
         Arc::new(Self {
             started_at: Instant::now(),
@@ -60,34 +61,35 @@ impl Progress {
     }
 }
 
-/// The client's request body. It can be sent to another endpoint as long as nothing has been read from it.
+/// The client's request body. If an endpoint fails, the body can be sent to another endpoint, as long as nothing has
+/// been read from the body.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientBody {
     /// The body. `None` once an [`Upload`] has started to read the body, or if the request has no body.
-    unread: Arc<Mutex<Option<Incoming>>>,
+    unread_body: Arc<Mutex<Option<Incoming>>>,
     is_empty: bool,
     bytes_max: Option<u64>,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<UploadProgress>,
 }
 
 impl ClientBody {
     pub(crate) fn new(body: Incoming, bytes_max: Option<u64>) -> Self {
         let is_empty = body.is_end_stream();
         Self {
-            unread: Arc::new(Mutex::new(Some(body).filter(|_| !is_empty))),
+            unread_body: Arc::new(Mutex::new(Some(body).filter(|_| !is_empty))),
             is_empty,
             bytes_max,
-            progress: Progress::new(),
+            progress: UploadProgress::new(),
         }
     }
 
-    /// No body at all.
+    /// The body of a request that has no content.
     pub(crate) fn empty() -> Self {
         Self {
-            unread: Arc::default(),
+            unread_body: Arc::default(),
             is_empty: true,
             bytes_max: None,
-            progress: Progress::new(),
+            progress: UploadProgress::new(),
         }
     }
 
@@ -97,13 +99,20 @@ impl ClientBody {
 
     /// Whether a new [`Upload`] would still get the complete body.
     pub(crate) fn is_unread(&self) -> bool {
-        let unread = self.unread.lock();
-        self.is_empty || unread.unwrap_or_else(PoisonError::into_inner).is_some()
+        let unread_body = self.unread_body.lock();
+        self.is_empty
+            || unread_body
+                .unwrap_or_else(PoisonError::into_inner)
+                .is_some()
     }
 
     /// Returns an [`Upload`] to send to an endpoint. The `Upload` takes the client's body only when it is first polled.
     pub(crate) fn upload(&self) -> Upload {
-        let size = match &*self.unread.lock().unwrap_or_else(PoisonError::into_inner) {
+        let size = match &*self
+            .unread_body
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
             Some(body) => body.size_hint(),
             None => SizeHint::with_exact(0),
         };
@@ -120,8 +129,10 @@ impl ClientBody {
 #[derive(Debug)]
 pub(crate) struct Upload {
     source: ClientBody,
+    /// The body, once the first poll has taken it from `source`.
     active_body: Option<Incoming>,
     size: SizeHint,
+    /// How many more bytes the size limit allows. `None` if there is no limit.
     bytes_left: Option<u64>,
 }
 
@@ -137,14 +148,14 @@ impl Body for Upload {
             return Poll::Ready(None);
         }
         if self.active_body.is_none() {
-            let mut unread = self
+            let mut unread_body = self
                 .source
-                .unread
+                .unread_body
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
-            let taken = unread.take();
-            drop(unread);
-            self.active_body = taken;
+            let taken_body = unread_body.take();
+            drop(unread_body);
+            self.active_body = taken_body;
         }
         let Some(body) = &mut self.active_body else {
             return Poll::Ready(None);
@@ -180,7 +191,7 @@ impl Body for Upload {
     }
 }
 
-/// The body of a backend's answer. It ends with an error if the backend is silent for too long.
+/// The body of a backend's response. It ends with an error if the backend is silent for too long.
 #[derive(Debug)]
 pub(crate) struct Download {
     body: Incoming,

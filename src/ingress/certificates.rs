@@ -27,8 +27,8 @@ pub enum CertificateError {
     Key(rustls::pki_types::pem::Error),
     /// The key cannot be used, or belongs to another certificate.
     #[error("the private key does not fit the certificate: {0}")]
-    Pair(rustls::Error),
-    /// A certificate could not be made.
+    KeyMismatch(rustls::Error),
+    /// A self-signed certificate could not be generated.
     #[error("cannot make a certificate: {0}")]
     Generate(#[from] rcgen::Error),
 }
@@ -41,8 +41,10 @@ pub fn parse(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, CertificateE
         return Err(CertificateError::Empty);
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(CertificateError::Key)?;
-    let pair = CertifiedKey::from_der(chain, key, &default_provider());
-    pair.map(Arc::new).map_err(CertificateError::Pair)
+    let certified_key = CertifiedKey::from_der(chain, key, &default_provider());
+    certified_key
+        .map(Arc::new)
+        .map_err(CertificateError::KeyMismatch)
 }
 
 /// Generates a self-signed certificate, which no client trusts. It is used for hosts without their own certificate.
@@ -51,8 +53,10 @@ pub fn self_signed() -> Result<Arc<CertifiedKey>, CertificateError> {
     let generated = rcgen::generate_simple_self_signed(names)?;
     let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
     let chain = vec![generated.cert.der().clone()];
-    let pair = CertifiedKey::from_der(chain, key.into(), &default_provider());
-    pair.map(Arc::new).map_err(CertificateError::Pair)
+    let certified_key = CertifiedKey::from_der(chain, key.into(), &default_provider());
+    certified_key
+        .map(Arc::new)
+        .map_err(CertificateError::KeyMismatch)
 }
 
 /// The certificates of all hosts.
@@ -63,7 +67,8 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// The keys of `hosts` are host names in lower case (`a.example.com`, `*.example.com`). All other hosts get `default`.
+    /// `hosts` maps host names in lower case (`a.example.com`, `*.example.com`) to their certificates. All other hosts
+    /// get `default`.
     pub fn new(hosts: BTreeMap<String, Arc<CertifiedKey>>, default: Arc<CertifiedKey>) -> Self {
         Self { hosts, default }
     }
@@ -72,8 +77,8 @@ impl Certificates {
     pub(crate) fn find(&self, name: Option<&str>) -> &Arc<CertifiedKey> {
         let exact = name.and_then(|name| self.hosts.get(name));
         let wildcard = || {
-            let (_, rest) = name?.split_once('.')?;
-            self.hosts.get(&format!("*.{rest}"))
+            let (_, parent_domain) = name?.split_once('.')?;
+            self.hosts.get(&format!("*.{parent_domain}"))
         };
         exact.or_else(wildcard).unwrap_or(&self.default)
     }
@@ -87,9 +92,9 @@ impl fmt::Debug for Certificates {
 
 /// A certificate resolver that reads the current [`State`] at each handshake.
 #[derive(Debug)]
-pub(crate) struct CurrentCertificates(pub(crate) watch::Receiver<Arc<State>>);
+pub(crate) struct CertificateResolver(pub(crate) watch::Receiver<Arc<State>>);
 
-impl ResolvesServerCert for CurrentCertificates {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().map(str::to_ascii_lowercase);
         let state = self.0.borrow();
@@ -133,15 +138,15 @@ mod tests {
         assert!(parse(&chain, &key).is_ok());
         assert!(matches!(
             parse(&chain, &other_key),
-            Err(CertificateError::Pair(_))
+            Err(CertificateError::KeyMismatch(_))
         ));
         assert!(matches!(parse(b"", &key), Err(CertificateError::Empty)));
         assert!(matches!(parse(&chain, b"x"), Err(CertificateError::Key(_))));
     }
 
-    /// Encodes PEM by hand, because rcgen would need another crate for it.
+    /// Encodes `der` as PEM. rcgen can do this only with an additional dependency.
     fn pem(kind: &str, der: &[u8]) -> Vec<u8> {
-        const DIGITS: &[u8; 64] =
+        const BASE64_DIGITS: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
         let mut text = format!("-----BEGIN {kind}-----\n");
         for chunk in der.chunks(3) {
@@ -154,7 +159,7 @@ mod tests {
                 text.push(if digit > chunk.len() {
                     '='
                 } else {
-                    char::from(DIGITS[index as usize])
+                    char::from(BASE64_DIGITS[index as usize])
                 });
             }
         }

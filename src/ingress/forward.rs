@@ -28,12 +28,12 @@ use external_auth::AuthHeaders;
 
 /// The maximum number of endpoints tried for one request. If three fail, a fourth would most likely fail too.
 const ENDPOINTS_TRIED_MAX: usize = 3;
-/// The maximum length of a path in bytes; nginx has the same limit. Longer paths are refused, because a path that is
-/// too long to match against a rule's regular expression must not bypass that rule.
+/// The maximum length of a path in bytes; nginx has the same limit. Matching a longer path against a rule's regular
+/// expression would take too long. Skipping the rule would let the path bypass it, so such a path is refused.
 const PATH_BYTES_MAX: usize = 8 << 10;
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
-/// Headers that concern one connection, not the request (RFC 9110, 7.6.1).
+/// Headers that apply to a single connection, and so must not be forwarded (RFC 9110, 7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
     header::PROXY_AUTHENTICATE,
@@ -86,13 +86,17 @@ pub(crate) struct Forwarder {
     pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) upstream: Upstream,
     pub(crate) spawner: Spawner,
-    /// The port of HTTPS, for redirects.
+    /// The proxy's HTTPS port, for redirects.
     pub(crate) tls_port: u16,
     /// Counts requests, for round-robin load balancing.
     pub(crate) request_counter: AtomicUsize,
 }
 
-pub(crate) fn reply(code: StatusCode, message: impl Into<String>) -> Response<ResponseBody> {
+/// Builds a plain-text response from the proxy itself.
+pub(crate) fn text_response(
+    code: StatusCode,
+    message: impl Into<String>,
+) -> Response<ResponseBody> {
     let mut response = Response::new(text_body(message.into() + "\n"));
     *response.status_mut() = code;
     let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -110,35 +114,36 @@ impl Forwarder {
         client: Client,
     ) -> Response<ResponseBody> {
         let state = self.state.borrow().clone();
-        let Some(host) = host(&request).filter(|host| is_valid_host(host)) else {
-            return reply(StatusCode::BAD_REQUEST, "the request names no host");
+        let Some(host) = requested_host(&request).filter(|host| is_valid_host(host)) else {
+            return text_response(StatusCode::BAD_REQUEST, "the request names no host");
         };
         if request.uri().path().len() > PATH_BYTES_MAX {
-            return reply(StatusCode::URI_TOO_LONG, "the path is too long");
+            return text_response(StatusCode::URI_TOO_LONG, "the path is too long");
         }
         let Some(path) = normalize(request.uri().path()) else {
-            return reply(StatusCode::BAD_REQUEST, "the path is not valid");
+            return text_response(StatusCode::BAD_REQUEST, "the path is not valid");
         };
         let token = path.strip_prefix(ACME_CHALLENGE_PREFIX);
         if let Some(key_authorization) = token.and_then(|token| state.challenges.get(token)) {
             return Response::new(text_body(key_authorization.clone()));
         }
         let host_name = normalize_host(&host);
-        let Some(matched) = state.table.find(&host_name, &path) else {
-            return reply(StatusCode::NOT_FOUND, "no Ingress leads here");
+        let Some(route_match) = state.table.find(&host_name, &path) else {
+            return text_response(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
-        // Check both paths. The client's `/admin/../a` was matched as `/a`, but a backend may read it differently.
-        // And a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
+        // Refuse `..` in the client's path: `/admin/../a` was matched as `/a`, but a backend may read it differently.
+        // Refuse `..` in the rewritten path too: a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
         if has_parent_segment(request.uri().path())
-            || matched.path.as_deref().is_some_and(has_parent_segment)
+            || route_match.path.as_deref().is_some_and(has_parent_segment)
         {
-            return reply(StatusCode::BAD_REQUEST, "the path must not contain `..`");
+            return text_response(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
-        let route = matched.route;
+        let (route, new_path) = (route_match.route, route_match.path);
+        // Some backends treat `;` and `\` specially. The path as they read it must not lead to another route.
         let lenient_match =
             lenient_form(&path).and_then(|path| state.table.find(&host_name, &path));
         if lenient_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
-            return reply(
+            return text_response(
                 StatusCode::BAD_REQUEST,
                 "the path is ambiguous because of its `;` or `\\`",
             );
@@ -151,14 +156,15 @@ impl Forwarder {
                 .accepts(request.headers().get(header::AUTHORIZATION))
                 .await
         {
-            let mut response = reply(StatusCode::UNAUTHORIZED, "the password is wrong or missing");
+            let mut response =
+                text_response(StatusCode::UNAUTHORIZED, "the password is wrong or missing");
             let headers = response.headers_mut();
             headers.insert(header::WWW_AUTHENTICATE, users.challenge());
             return response;
         }
         let Some(auth) = &route.external_auth else {
             return self
-                .forward(route, request, &host, matched.path, client, None)
+                .forward(route, request, &host, new_path, client, None)
                 .await;
         };
         let auth_check = self.ask_auth_server(auth, &state, &request, &host, client);
@@ -166,8 +172,8 @@ impl Forwarder {
             Ok(headers) => headers,
             Err(rejection) => return *rejection,
         };
-        let response = self.forward(route, request, &host, matched.path, client, Some(&headers));
-        let mut response = response.await;
+        let forwarding = self.forward(route, request, &host, new_path, client, Some(&headers));
+        let mut response = forwarding.await;
         headers.apply_to_response(response.headers_mut());
         response
     }
@@ -180,14 +186,20 @@ impl Forwarder {
         host: &str,
         client: Client,
     ) -> Option<Response<ResponseBody>> {
-        if let Some(message) = &route.closed {
-            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, message.as_str()));
+        if let Some(message) = &route.closed_reason {
+            return Some(text_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                message.as_str(),
+            ));
         }
         let contains_client = |ranges: &AddressRanges| ranges.contains(client.address);
         if !route.allowed_from.as_ref().is_none_or(contains_client)
             || route.denied_from.as_ref().is_some_and(contains_client)
         {
-            return Some(reply(StatusCode::FORBIDDEN, "your address is not allowed"));
+            return Some(text_response(
+                StatusCode::FORBIDDEN,
+                "your address is not allowed",
+            ));
         }
         if route.needs_tls && !client.is_tls {
             return Some(self.redirect_to_https(request.uri(), host));
@@ -199,7 +211,7 @@ impl Forwarder {
         }
         if route.endpoints.is_empty() {
             let message = format!("{} has no ready endpoint", route.name);
-            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, message));
+            return Some(text_response(StatusCode::SERVICE_UNAVAILABLE, message));
         }
         None
     }
@@ -211,13 +223,15 @@ impl Forwarder {
             port => format!(":{port}"),
         };
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut response = reply(StatusCode::PERMANENT_REDIRECT, "use https");
+        let mut response = text_response(StatusCode::PERMANENT_REDIRECT, "use https");
         if let Ok(location) = HeaderValue::try_from(format!("https://{name}{port}{path}")) {
             response.headers_mut().insert(header::LOCATION, location);
         }
         response
     }
 
+    /// Sends a request that has passed all checks to the backend. `path` is the rewritten path, if the rule has a
+    /// rewrite.
     async fn forward(
         &self,
         route: &Route,
@@ -229,11 +243,12 @@ impl Forwarder {
     ) -> Response<ResponseBody> {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
-        let upgrade =
-            upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(to));
+        let upgrade = upgrade
+            .filter(|protocol| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(protocol));
         let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
-        // Drop the remaining extensions. This also tells the connection's `ReadGate` that the request no longer waits.
+        // One of the extensions is a guard of the connection's `ReadGate`. Dropping the guard lifts the read limit that
+        // applied during authentication.
         parts.extensions.clear();
         rewrite_headers_for_backend(&mut parts.headers, host, upgrade, client);
         // Add the authentication headers last. Otherwise a client could list them in `Connection` to have them removed.
@@ -253,13 +268,13 @@ impl Forwarder {
             (None, _) => parts
                 .uri
                 .path_and_query()
-                .map_or("/", |all| all.as_str())
+                .map_or("/", |path_and_query| path_and_query.as_str())
                 .to_owned(),
             (Some(path), None) => path,
             (Some(path), Some(query)) => format!("{path}?{query}"),
         };
-        let source = ClientBody::new(body, route.body_bytes_max);
-        let response = self.try_endpoints(route, &parts, &path, &source).await;
+        let client_body = ClientBody::new(body, route.body_bytes_max);
+        let response = self.try_endpoints(route, &parts, &path, &client_body).await;
         let response = match response {
             Ok(response) => response,
             Err(rejection) => return *rejection,
@@ -273,9 +288,10 @@ impl Forwarder {
         route: &Route,
         parts: &Parts,
         path: &str,
-        source: &ClientBody,
+        client_body: &ClientBody,
     ) -> Result<Response<Incoming>, Box<Response<ResponseBody>>> {
         let offset = self.request_counter.fetch_add(1, Ordering::Relaxed);
+        // A single endpoint gets a second attempt, because the first may have used a stale pooled connection.
         let attempts_max = if route.endpoints.len() == 1 {
             2
         } else {
@@ -286,35 +302,40 @@ impl Forwarder {
             let index = endpoint_index(offset, attempt, route.endpoints.len());
             let endpoint = &route.endpoints[index];
             let Some(request) =
-                Self::backend_request(route.protocol, parts, endpoint, path, source)
+                Self::backend_request(route.protocol, parts, endpoint, path, client_body)
             else {
-                return Err(Box::new(reply(
+                return Err(Box::new(text_response(
                     StatusCode::BAD_REQUEST,
                     "the path is not valid",
                 )));
             };
             let response_future = self.upstream.send(route.protocol, request);
-            let error = match with_read_timeout(response_future, route, source).await {
+            let error = match with_read_timeout(response_future, route, client_body).await {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(error)) => error,
-                None if source.progress.is_too_long() => return Err(Box::new(payload_too_large())),
+                None if client_body.progress.is_too_long() => {
+                    return Err(Box::new(payload_too_large()));
+                }
                 None => {
                     let seconds = route.read_timeout.as_secs();
                     let message = format!("{} did not answer within {seconds} s", route.name);
-                    return Err(Box::new(reply(StatusCode::GATEWAY_TIMEOUT, message)));
+                    return Err(Box::new(text_response(
+                        StatusCode::GATEWAY_TIMEOUT,
+                        message,
+                    )));
                 }
             };
-            if source.progress.is_too_long() {
+            if client_body.progress.is_too_long() {
                 return Err(Box::new(payload_too_large()));
             }
             tracing::debug!(route = route.name, %endpoint, %error, "an endpoint failed");
             // Retry only if nothing has reached the endpoint, or if the request is safe to repeat.
-            let is_repeatable = source.is_empty() && is_idempotent(&parts.method);
-            if !(error.is_connect() && source.is_unread() || is_repeatable) {
+            let is_repeatable = client_body.is_empty() && is_idempotent(&parts.method);
+            if !(error.is_connect() && client_body.is_unread() || is_repeatable) {
                 last_error = Some(error);
                 break;
             }
-            // Do not retry the only endpoint if connecting failed. Other errors may come from a stale pooled connection.
+            // If the route has a single endpoint and connecting to it failed, a retry would fail too.
             if route.endpoints.len() == 1 && error.is_connect() {
                 last_error = Some(error);
                 break;
@@ -330,7 +351,7 @@ impl Forwarder {
             }
             _ => format!("{} ended the connection without an answer", route.name),
         };
-        Err(Box::new(reply(StatusCode::BAD_GATEWAY, message)))
+        Err(Box::new(text_response(StatusCode::BAD_GATEWAY, message)))
     }
 
     fn backend_request(
@@ -338,13 +359,13 @@ impl Forwarder {
         parts: &Parts,
         endpoint: &str,
         path: &str,
-        source: &ClientBody,
+        client_body: &ClientBody,
     ) -> Option<Request<crate::bodies::Upload>> {
         let scheme = match protocol {
             Protocol::Http | Protocol::Grpc => "http",
             Protocol::Https | Protocol::Grpcs => "https",
         };
-        let mut request = Request::new(source.upload());
+        let mut request = Request::new(client_body.upload());
         // Build the URI from parts. In a concatenated string, a path like `@127.0.0.1/` would name another server.
         let uri = Uri::builder().scheme(scheme).authority(endpoint);
         *request.uri_mut() = uri.path_and_query(path).build().ok()?;
@@ -366,7 +387,7 @@ impl Forwarder {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let Some(client_upgrade) = client_upgrade else {
                 let message = format!("{} changes the protocol without being asked", route.name);
-                return reply(StatusCode::BAD_GATEWAY, message);
+                return text_response(StatusCode::BAD_GATEWAY, message);
             };
             let backend_upgrade = hyper::upgrade::on(&mut response);
             self.spawner.spawn(async move {
@@ -379,7 +400,7 @@ impl Forwarder {
             return response.map(|_| text_body(""));
         }
         remove_hop_by_hop(response.headers_mut());
-        // An old backend may answer with HTTP/1.0, but the client can go on using its connection.
+        // An old backend may answer with HTTP/1.0, which would make the client close its connection.
         *response.version_mut() = Version::HTTP_11;
         let read_timeout = route.read_timeout;
         response.map(|body| Download::new(body, read_timeout).boxed_unsync())
@@ -391,18 +412,18 @@ impl Forwarder {
 async fn with_read_timeout<T>(
     response_future: impl Future<Output = Result<T, Error>>,
     route: &Route,
-    source: &ClientBody,
+    client_body: &ClientBody,
 ) -> Option<Result<T, Error>> {
-    if source.is_empty() {
+    if client_body.is_empty() {
         return timeout(route.read_timeout, response_future).await.ok();
     }
     let mut response_future = std::pin::pin!(response_future);
     loop {
-        let deadline = source.progress.last_read_at() + route.read_timeout;
+        let deadline = client_body.progress.last_read_at() + route.read_timeout;
         tokio::select! {
             response = &mut response_future => return Some(response),
             () = sleep_until(deadline) => {
-                if source.progress.last_read_at() + route.read_timeout <= deadline {
+                if client_body.progress.last_read_at() + route.read_timeout <= deadline {
                     return None;
                 }
             }
@@ -411,7 +432,7 @@ async fn with_read_timeout<T>(
 }
 
 fn payload_too_large() -> Response<ResponseBody> {
-    reply(
+    text_response(
         StatusCode::PAYLOAD_TOO_LARGE,
         "the body is larger than this Ingress allows",
     )
@@ -426,7 +447,7 @@ fn is_idempotent(method: &Method) -> bool {
 }
 
 /// The host that the client asks for, with its port.
-fn host(request: &Request<Incoming>) -> Option<String> {
+fn requested_host(request: &Request<Incoming>) -> Option<String> {
     if let Some(authority) = request.uri().authority() {
         return Some(authority.as_str().to_owned());
     }
@@ -449,8 +470,8 @@ fn is_valid_host(host: &str) -> bool {
 
 /// Whether a client requests an upgrade to HTTP/2. After such an upgrade, the client's requests would bypass all rules.
 fn is_http2_upgrade(upgrade: &HeaderValue) -> bool {
-    let mut parts = upgrade.as_bytes().windows(2);
-    parts.any(|part| part.eq_ignore_ascii_case(b"h2"))
+    let mut byte_pairs = upgrade.as_bytes().windows(2);
+    byte_pairs.any(|pair| pair.eq_ignore_ascii_case(b"h2"))
 }
 
 fn without_port(host: &str) -> &str {
@@ -466,7 +487,7 @@ pub(crate) fn normalize_host(host: &str) -> String {
     name.trim_end_matches('.').to_owned()
 }
 
-/// Removes the headers that concern one connection.
+/// Removes the headers that apply to a single connection.
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if let Some(connection_header) = headers.get(header::CONNECTION).cloned() {
         for name in connection_header.to_str().unwrap_or_default().split(',') {
@@ -480,7 +501,8 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes headers, including spellings with `_` instead of `-`, which many backends treat as the same header.
+/// Removes the headers in `names`, including spellings with `_` instead of `-`, which many backends treat as the same
+/// header.
 pub(crate) fn remove_header_spellings(headers: &mut HeaderMap, names: &[&str]) {
     let is_same_byte =
         |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
@@ -551,13 +573,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retries_reach_the_other_half_of_the_endpoints() {
+    fn some_attempt_always_reaches_the_second_half_of_the_endpoints() {
         for count in 2..40 {
             for offset in (0..count).chain([usize::MAX]) {
                 let failures = 0..ENDPOINTS_TRIED_MAX;
-                let mut tried =
+                let mut tried_indexes =
                     failures.map(|failed_attempts| endpoint_index(offset, failed_attempts, count));
-                assert!(tried.any(|index| index >= count / 2), "{offset} of {count}");
+                assert!(
+                    tried_indexes.any(|index| index >= count / 2),
+                    "{offset} of {count}"
+                );
             }
         }
     }

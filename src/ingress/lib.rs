@@ -1,13 +1,13 @@
 //! A reverse proxy that passes HTTP and HTTPS requests from outside of the cluster directly to endpoints of Services.
 //!
-//! | modules, lowest first | purpose |
+//! | modules (each uses only those above it) | purpose |
 //! |---|---|
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `certificates` | selects the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `stalls`, `read_gate` | limits for clients and backends that are slow or send too much |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
-//! | `upstream`, `forward` | forwards one request, after external authentication if the route has it |
+//! | `upstream`, `forward` | forwards one request, after external authentication if the route requires it |
 //! | `server` | listeners and connections |
 //!
 //! This crate does not depend on Kubernetes. `actors/ingress` builds the proxy's [`State`] from Ingresses; it could also
@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 pub use certificates::{CertificateError, Certificates, parse, self_signed};
 pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind};
-pub use spawner::{Guard, Guarded};
+pub use spawner::{CatchPanics, ConnectionTask};
 pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
 pub use upstream::{
     ClientIdentity, connect_tls_unverified, has_only_host_characters, is_remote_address,

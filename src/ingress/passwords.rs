@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 /// Limits the number of concurrent password checks. By design, a bcrypt check may take 100 ms of processor time.
 static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
 /// The highest accepted bcrypt cost. A check at this cost takes about a second. Without a limit, a Secret could contain
-/// hashes that take a year to check, and two checks of such hashes would block all other checks.
+/// hashes that take a year to check. Two such checks would hold both [`CHECK_PERMITS`], and block all other checks.
 const BCRYPT_COST_MAX: u32 = 14;
 /// The maximum length of a password in bytes. The limit is needed because the MD5 scheme hashes the password 2,000 times.
 /// `htpasswd` allows 255 bytes.
@@ -28,21 +28,23 @@ const CRYPT_ALPHABET: &[u8; 64] =
 
 /// The users of a route with basic authentication.
 pub struct Users {
-    realm: HeaderValue,
+    /// The value of the `WWW-Authenticate` header, which names the realm.
+    challenge: HeaderValue,
     /// Password hashes by user name. All Ingresses that name the same Secret share them.
     hashes: Arc<BTreeMap<String, Hash>>,
     /// The key that selects the decoy hash for an unknown name (see `decoy`). The key is derived from the password hashes,
     /// so it is secret, and the same on all nodes.
     decoy_key: hmac::Key,
-    /// A cache with the digests of correct name and password pairs.
-    verified: Mutex<BTreeSet<[u8; 32]>>,
-    /// Allows one check at a time for this Ingress. An attacker who guesses passwords then delays only this Ingress' users.
+    /// The digests of the `name:password` pairs that were already found to be correct.
+    verified_cache: Mutex<BTreeSet<[u8; 32]>>,
+    /// Allows one check at a time for this Ingress. An attacker who guesses passwords then delays only the users of
+    /// this Ingress.
     check_permit: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug)]
 enum Hash {
-    /// `$apr1$`, the default of `htpasswd`, and `$1$`.
+    /// MD5-crypt. `magic` is the prefix of the hash: `$apr1$` (the default of `htpasswd`) or `$1$`.
     Md5 {
         magic: &'static str,
         encoded_hash: String,
@@ -68,7 +70,7 @@ fn realm_header(realm: &str) -> Result<HeaderValue, String> {
 }
 
 impl Users {
-    /// Reads lines like `name:$apr1$salt$hash`. The error says what cannot be used.
+    /// Reads lines like `name:$apr1$salt$hash`. The error describes the first problem in the file.
     pub fn parse(realm: &str, file: &str) -> Result<Self, String> {
         let lines = file.lines().map(str::trim);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -83,7 +85,7 @@ impl Users {
     pub fn new(realm: &str, users: BTreeMap<String, String>) -> Result<Self, String> {
         let secret: String = users.values().map(String::as_str).collect();
         let hashes = users.into_iter().map(|(name, text)| {
-            // nginx ignores what follows a second colon, too.
+            // Like nginx, ignore the comment in a line like `name:hash:comment`.
             let text = text.split(':').next().unwrap_or_default();
             match Hash::parse(text.trim()) {
                 Some(hash) => Ok((name, hash)),
@@ -93,10 +95,10 @@ impl Users {
             }
         });
         Ok(Self {
-            realm: realm_header(realm)?,
+            challenge: realm_header(realm)?,
             hashes: Arc::new(hashes.collect::<Result<_, String>>()?),
             decoy_key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
-            verified: Mutex::default(),
+            verified_cache: Mutex::default(),
             check_permit: Arc::new(Semaphore::new(1)),
         })
     }
@@ -104,23 +106,23 @@ impl Users {
     /// The same users for another realm. The hashes are shared, not copied.
     pub fn with_realm(&self, realm: &str) -> Result<Self, String> {
         Ok(Self {
-            realm: realm_header(realm)?,
+            challenge: realm_header(realm)?,
             hashes: self.hashes.clone(),
             decoy_key: self.decoy_key.clone(),
-            verified: Mutex::default(),
+            verified_cache: Mutex::default(),
             check_permit: Arc::new(Semaphore::new(1)),
         })
     }
 
     /// The `WWW-Authenticate` header for a client without a correct password.
     pub(crate) fn challenge(&self) -> HeaderValue {
-        self.realm.clone()
+        self.challenge.clone()
     }
 
     /// Returns a decoy: the hash of a real user, which is checked if `name` is unknown.
     ///
-    /// Some hashes take longer to check than others, and the time must not reveal that `name` is unknown. So a name always
-    /// gets the same decoy, and slow hashes are as frequent among unknown names as among real users.
+    /// Some hashes take longer to check than others, and the response time must not reveal that `name` is unknown.
+    /// Therefore a name always gets the same decoy, and all hashes are chosen equally often.
     fn decoy(&self, name: &str) -> Option<&Hash> {
         let tag = hmac::sign(&self.decoy_key, name.as_bytes());
         let number = u32::from_be_bytes(*tag.as_ref().first_chunk()?) as usize;
@@ -141,14 +143,19 @@ impl Users {
         };
         let cache_key = digest(&SHA256, format!("{name}:{password}").as_bytes());
         let cache_key: [u8; 32] = cache_key.as_ref().try_into().expect("SHA-256 has 32 bytes");
-        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        if verified().contains(&cache_key) {
+        let verified_cache = || {
+            self.verified_cache
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        if verified_cache().contains(&cache_key) {
             return true;
         }
         let Ok(route_permit) = self.check_permit.clone().acquire_owned().await else {
             return false;
         };
-        if verified().contains(&cache_key) {
+        // Another request may have verified the same password while this one waited for the permit.
+        if verified_cache().contains(&cache_key) {
             return true;
         }
         let Ok(global_permit) = CHECK_PERMITS.acquire().await else {
@@ -169,11 +176,11 @@ impl Users {
             return false;
         };
         if is_correct {
-            let mut verified = verified();
-            if verified.len() >= CACHE_ENTRIES_MAX {
-                verified.clear();
+            let mut verified_cache = verified_cache();
+            if verified_cache.len() >= CACHE_ENTRIES_MAX {
+                verified_cache.clear();
             }
-            verified.insert(cache_key);
+            verified_cache.insert(cache_key);
         }
         is_correct
     }
@@ -263,16 +270,16 @@ fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
         hash = md5_of(&[begin, salt, middle, end]);
     }
     let mut text = format!("{magic}{}$", String::from_utf8_lossy(salt));
-    let mut push = |mut bits: u32, letters: usize| {
-        for _ in 0..letters {
+    let mut push_digits = |mut bits: u32, digit_count: usize| {
+        for _ in 0..digit_count {
             text.push(char::from(CRYPT_ALPHABET[bits as usize & 63]));
             bits >>= 6;
         }
     };
     for [a, b, c] in [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]] {
-        push(u32::from_be_bytes([0, hash[a], hash[b], hash[c]]), 4);
+        push_digits(u32::from_be_bytes([0, hash[a], hash[b], hash[c]]), 4);
     }
-    push(u32::from(hash[11]), 2);
+    push_digits(u32::from(hash[11]), 2);
     text
 }
 
@@ -289,7 +296,7 @@ mod tests {
         "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW",
     ];
 
-    fn basic(pair: &str) -> HeaderValue {
+    fn basic_auth_header(pair: &str) -> HeaderValue {
         HeaderValue::try_from(format!("Basic {}", STANDARD.encode(pair))).unwrap()
     }
 
@@ -299,14 +306,14 @@ mod tests {
             let users = Users::parse("r", &format!("# users\nme:{hash}\n\n")).unwrap();
             for (pair, expected) in [
                 ("me:secret", true),
-                ("me:secret", true),
+                ("me:secret", true), // now from the cache
                 ("me:secres", false),
                 ("me:", false),
                 ("you:secret", false),
                 ("me", false),
             ] {
                 assert_eq!(
-                    users.accepts(Some(&basic(pair))).await,
+                    users.accepts(Some(&basic_auth_header(pair))).await,
                     expected,
                     "{hash} {pair}"
                 );
@@ -324,7 +331,10 @@ mod tests {
     async fn an_unknown_name_waits_for_a_check_like_a_known_one() {
         let users = Users::parse("r", &format!("me:{}", HASHES_OF_SECRET[3])).unwrap();
         let _permit = users.check_permit.acquire().await.unwrap();
-        let (header, short_timeout) = (basic("you:guess"), std::time::Duration::from_millis(10));
+        let (header, short_timeout) = (
+            basic_auth_header("you:guess"),
+            std::time::Duration::from_millis(10),
+        );
         let answer = tokio::time::timeout(short_timeout, users.accepts(Some(&header))).await;
         assert!(answer.is_err());
     }
@@ -337,9 +347,13 @@ mod tests {
             let is_slow = |n: &u32| matches!(users.decoy(&n.to_string()), Some(Hash::Bcrypt(_)));
             (0..1_000).filter(is_slow).collect()
         };
-        let first = slow_names();
-        assert!((400..600).contains(&first.len()), "{}", first.len());
-        assert_eq!(first, slow_names());
+        let names_on_first_node = slow_names();
+        assert!(
+            (400..600).contains(&names_on_first_node.len()),
+            "{}",
+            names_on_first_node.len()
+        );
+        assert_eq!(names_on_first_node, slow_names());
         assert!(Users::parse("r", "").unwrap().decoy("a").is_none());
     }
 
@@ -365,9 +379,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_check_keeps_its_permit_when_its_client_disconnects() {
-        let slow = HASHES_OF_SECRET[3].replace("$04$", "$08$");
-        let users = Users::parse("r", &format!("me:{slow}")).unwrap();
-        let header = basic("me:guess");
+        let slow_hash = HASHES_OF_SECRET[3].replace("$04$", "$08$");
+        let users = Users::parse("r", &format!("me:{slow_hash}")).unwrap();
+        let header = basic_auth_header("me:guess");
         // Other tests may hold the global permits, in which case no check starts.
         let mut is_permit_held = false;
         for _ in 0..1_000 {
@@ -379,8 +393,8 @@ mod tests {
             }
         }
         assert!(is_permit_held);
-        let long = format!("me:{}", "a".repeat(PASSWORD_BYTES_MAX + 1));
-        assert_eq!(credentials(&basic(&long)), None);
+        let too_long_pair = format!("me:{}", "a".repeat(PASSWORD_BYTES_MAX + 1));
+        assert_eq!(credentials(&basic_auth_header(&too_long_pair)), None);
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::fmt::Write;
 /// The characters, other than letters and digits, that need no escape in a path (RFC 3986, `pchar` and `/`).
 const UNESCAPED_CHARACTERS: &[u8] = b"-._~!$&'()*+,;=:@/";
 
-/// Decodes percent-escapes, removes empty elements, and resolves `.` and `..`.
+/// Decodes percent-escapes, removes empty segments, and resolves `.` and `..`.
 ///
-/// Returns `None` if the path goes above the root, has a broken escape, or has an element such as `..;` that only some
+/// Returns `None` if the path goes above the root, has a broken escape, or has a segment such as `..;` that only some
 /// backends read as `..`.
 pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') && !path.contains("//") && !path.contains("/.") && !path.contains("\\.")
@@ -16,20 +16,20 @@ pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
         return Some(Cow::Borrowed(path));
     }
     let decoded = decode(path)?;
-    let mut elements: Vec<&str> = Vec::new();
-    for element in decoded.split('/') {
-        match element {
+    let mut segments: Vec<&str> = Vec::new();
+    for segment in decoded.split('/') {
+        match segment {
             "" | "." => {}
-            ".." => drop(elements.pop()?),
-            element if is_parent_segment(element) => return None,
-            element => elements.push(element),
+            ".." => drop(segments.pop()?),
+            segment if is_parent_segment(segment) => return None,
+            segment => segments.push(segment),
         }
     }
-    let mut normalized = format!("/{}", elements.join("/"));
+    let mut normalized = format!("/{}", segments.join("/"));
     let is_directory = ["/", "/.", "/.."]
         .iter()
         .any(|suffix| decoded.ends_with(suffix));
-    if is_directory && !elements.is_empty() {
+    if is_directory && !segments.is_empty() {
         normalized.push('/');
     }
     Some(Cow::Owned(normalized))
@@ -39,24 +39,25 @@ pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
 /// `/`. Returns `None` if the path contains neither `;` nor `\`.
 pub(crate) fn lenient_form(path: &str) -> Option<String> {
     path.contains([';', '\\']).then(|| {
-        let elements = path
+        let segments = path
             .split(['/', '\\'])
-            .filter_map(|element| element.split(';').next());
-        let elements: Vec<_> = elements
-            .filter(|element| !["", "."].contains(element))
+            .filter_map(|segment| segment.split(';').next());
+        let segments: Vec<_> = segments
+            .filter(|segment| !["", "."].contains(segment))
             .collect();
-        let suffix = if path.ends_with('/') && !elements.is_empty() {
+        let suffix = if path.ends_with('/') && !segments.is_empty() {
             "/"
         } else {
             ""
         };
-        format!("/{}{suffix}", elements.join("/"))
+        format!("/{}{suffix}", segments.join("/"))
     })
 }
 
-/// Whether a backend may read an element as `..`. Windows and Node.js treat `\` as `/`, and Java drops the text after `;`.
-fn is_parent_segment(element: &str) -> bool {
-    let mut parts = element.split('\\');
+/// Whether a backend may read a segment as `..`. Windows and Node.js treat `\` as `/`, and Java drops the text after
+/// `;`.
+fn is_parent_segment(segment: &str) -> bool {
+    let mut parts = segment.split('\\');
     parts.any(|part| part.split(';').next() == Some(".."))
 }
 
@@ -66,6 +67,7 @@ pub(crate) fn has_parent_segment(path: &str) -> bool {
     may_have_parent && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent_segment))
 }
 
+/// Decodes percent-escapes. Returns `None` for a broken escape or `%00`.
 fn decode(path: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(path.len());
     let mut rest = path.bytes();
@@ -109,7 +111,7 @@ mod tests {
 
     #[test]
     fn spellings_of_a_path_are_normalized() {
-        let table = [
+        let cases = [
             ("/a/b", Some("/a/b")),
             ("/", Some("/")),
             ("/a/", Some("/a/")),
@@ -128,7 +130,7 @@ mod tests {
             ("/%0", None),
             ("/%00", None),
         ];
-        for (path, expected) in table {
+        for (path, expected) in cases {
             assert_eq!(normalize(path).as_deref(), expected, "{path}");
         }
         assert!(

@@ -1,8 +1,9 @@
 //! [`ReadGate`] limits how much of an HTTP/2 connection is read while one of its requests waits for authentication.
 //!
-//! In the crate `h2`, each unread DATA frame keeps its whole read buffer in memory. An attacker can send tiny DATA frames
-//! between large frames that `h2` ignores. The tiny frames then hold far more memory than the flow-control window allows.
-//! But they cannot hold more bytes than were read from the connection, so limiting the reads also limits the memory.
+//! In the crate `h2`, each unread DATA frame keeps its whole read buffer in memory. An attacker can send tiny DATA
+//! frames between large frames that `h2` ignores. The tiny frames then hold far more memory than the flow-control
+//! window allows. But the buffers cannot be larger than the total that was read from the connection, so limiting the
+//! reads also limits the memory.
 //!
 //! Copying the body out of the buffers would not help. hyper opens the flow-control window when the body is read, so the
 //! client would just send more.
@@ -16,8 +17,8 @@ use hyper::body::Body;
 use hyper::{Request, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How many more bytes may be read after a request has begun to wait. This covers the connection's flow-control window,
-/// and leaves room for other requests.
+/// How many more bytes may be read after a request has begun to wait. The limit is larger than the connection's
+/// flow-control window, so that other requests can still arrive.
 const WAITING_BYTES_MAX: u64 = 192 << 10;
 /// How many bytes may be read in one poll of the connection. Without this limit, `h2` would read all available data
 /// before it returns a new request.
@@ -29,14 +30,14 @@ pub(crate) struct ReadGate(Arc<Mutex<GateState>>);
 
 #[derive(Debug, Default)]
 struct GateState {
-    /// HTTP/1 connections have no limit. HTTP/1 reads a body only on demand. Also, after an upgrade nobody calls
-    /// `start_poll`, so the limit per poll would block the connection forever.
+    /// HTTP/1 connections have no limit, for two reasons. hyper reads an HTTP/1 body only on demand. And after an
+    /// upgrade nobody calls `start_poll`, so the limit per poll would block the connection forever.
     is_http1: bool,
     bytes_read: u64,
     /// The value of `bytes_read` when the current poll of the connection began.
-    poll_start: u64,
+    bytes_at_poll_start: u64,
     /// The value of `bytes_read` at the arrival of each waiting request, oldest first.
-    waiting_since: Vec<u64>,
+    bytes_at_arrivals: Vec<u64>,
     read_waker: Option<Waker>,
 }
 
@@ -44,7 +45,7 @@ struct GateState {
 #[derive(Debug)]
 struct WaitingRequest {
     gate: ReadGate,
-    since: u64,
+    bytes_at_arrival: u64,
 }
 
 impl ReadGate {
@@ -57,7 +58,7 @@ impl ReadGate {
     /// Must be called before each poll of the connection.
     pub(crate) fn start_poll(&self) {
         let mut state = self.state();
-        state.poll_start = state.bytes_read;
+        state.bytes_at_poll_start = state.bytes_read;
     }
 
     /// Marks a request as waiting if it has a body. The mark is removed when the request is dropped or its extensions are
@@ -68,10 +69,13 @@ impl ReadGate {
         if state.is_http1 || request.body().is_end_stream() {
             return;
         }
-        let (gate, since) = (self.clone(), state.bytes_read);
-        state.waiting_since.push(since);
+        let (gate, bytes_at_arrival) = (self.clone(), state.bytes_read);
+        state.bytes_at_arrivals.push(bytes_at_arrival);
         drop(state);
-        let waiting = Arc::new(WaitingRequest { gate, since });
+        let waiting = Arc::new(WaitingRequest {
+            gate,
+            bytes_at_arrival,
+        });
         request.extensions_mut().insert(waiting);
     }
 
@@ -83,8 +87,11 @@ impl ReadGate {
 impl Drop for WaitingRequest {
     fn drop(&mut self) {
         let mut state = self.gate.state();
-        if let Ok(index) = state.waiting_since.binary_search(&self.since) {
-            state.waiting_since.remove(index);
+        if let Ok(index) = state
+            .bytes_at_arrivals
+            .binary_search(&self.bytes_at_arrival)
+        {
+            state.bytes_at_arrivals.remove(index);
         }
         if let Some(read_waker) = state.read_waker.take() {
             read_waker.wake();
@@ -92,7 +99,7 @@ impl Drop for WaitingRequest {
     }
 }
 
-/// See [`ReadGate::wrap`].
+/// A stream whose reads obey a [`ReadGate`].
 #[derive(Debug)]
 pub(crate) struct GatedStream<S> {
     stream: S,
@@ -107,18 +114,20 @@ impl<S: AsyncRead + Unpin> AsyncRead for GatedStream<S> {
     ) -> Poll<io::Result<()>> {
         let Self { stream, gate } = self.get_mut();
         let mut state = gate.state();
-        let oldest = state.waiting_since.first().copied();
-        if oldest.is_some_and(|since| state.bytes_read - since >= WAITING_BYTES_MAX) {
+        let oldest_arrival = state.bytes_at_arrivals.first().copied();
+        if oldest_arrival.is_some_and(|bytes_at_arrival| {
+            state.bytes_read - bytes_at_arrival >= WAITING_BYTES_MAX
+        }) {
             state.read_waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        if !state.is_http1 && state.bytes_read - state.poll_start >= POLL_BYTES_MAX {
+        if !state.is_http1 && state.bytes_read - state.bytes_at_poll_start >= POLL_BYTES_MAX {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let before = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         let result = Pin::new(stream).poll_read(cx, buffer);
-        state.bytes_read += (buffer.filled().len() - before) as u64;
+        state.bytes_read += (buffer.filled().len() - filled_before) as u64;
         result
     }
 }
@@ -161,6 +170,7 @@ mod tests {
     fn reading_is_limited_per_poll_and_while_a_request_waits() {
         let gate = ReadGate::default();
         let mut stream = gate.wrap(tokio::io::repeat(0));
+        // Reads until the gate blocks, at most 100 times. Returns the number of bytes.
         let mut poll_connection = || {
             gate.start_poll();
             let (mut cx, mut bytes) = (Context::from_waker(Waker::noop()), [0; 4_096]);

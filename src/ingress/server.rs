@@ -33,10 +33,10 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::State;
 use crate::bodies::GuardedBody;
-use crate::certificates::CurrentCertificates;
-use crate::forward::{Client, Forwarder, reply};
+use crate::certificates::CertificateResolver;
+use crate::forward::{Client, Forwarder, text_response};
 use crate::read_gate::ReadGate;
-use crate::spawner::{Guard, Spawner};
+use crate::spawner::{CatchPanics, Spawner};
 use crate::stalls::WriteTimeoutStream;
 use crate::upstream::Upstream;
 
@@ -46,7 +46,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a request's head (request line and headers) in bytes. nginx allows 32 KiB by default.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// How long a client may go without reading any of its response.
+/// The connection is closed if the client reads nothing of its response for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent requests on one HTTP/2 connection. nginx has the same default.
 const STREAMS_MAX: u32 = 128;
@@ -60,7 +60,7 @@ const SEND_BUFFER_BYTES: usize = 64 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// One client may use at most `connections_max` divided by this number, that is, a quarter of all connections.
 const CLIENT_SHARE_DIVISOR: usize = 4;
-/// The pause after `accept` fails. Such a failure means that there are too few file descriptors or too little memory.
+/// The pause after `accept` fails. Such a failure means that the process has run out of file descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The listening sockets.
@@ -72,23 +72,23 @@ pub struct Listeners {
     pub https: TcpListener,
 }
 
-/// Is notified of each response, with the status code and the time that the client waited for the response's head.
+/// Receives a notification for each response, for metrics.
 pub trait Observer: fmt::Debug + Send + Sync {
-    /// Called when a response is sent to its client.
-    fn on_answer(&self, code: u16, latency: Duration);
+    /// Called when a response is sent. `latency` is the time that the client waited for the response's head.
+    fn on_response(&self, code: u16, latency: Duration);
 }
 
 /// The proxy's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Threads that serve connections.
+    /// The number of threads that serve connections.
     pub threads: usize,
-    /// The maximum number of connections of all clients together. Each connection uses up to two file descriptors. This is
-    /// also the maximum number of concurrent requests, because one connection may carry many requests.
+    /// The maximum number of connections of all clients together. Each connection uses up to two file descriptors. One
+    /// connection may carry many requests, so concurrent requests are counted separately, with the same maximum.
     pub connections_max: usize,
-    /// See [`Guard`].
-    pub guard: Guard,
-    /// See [`Observer`].
+    /// Keeps a panic in one connection from stopping the process.
+    pub catch_panics: CatchPanics,
+    /// Is notified of each response.
     pub observer: Arc<dyn Observer>,
 }
 
@@ -116,15 +116,15 @@ impl Proxy {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(CurrentCertificates(state_receiver.clone())));
+            .with_cert_resolver(Arc::new(CertificateResolver(state_receiver.clone())));
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(tls));
         let connections = Arc::new(ClientLimiter::new(settings.connections_max));
         let requests = Arc::new(ClientLimiter::new(settings.connections_max));
         let tls_port = listeners.https.local_addr()?.port();
         for number in 0..settings.threads.max(1) {
-            let spawner = Spawner(settings.guard);
-            let port_server = PortServer {
+            let spawner = Spawner(settings.catch_panics);
+            let http_server = PortServer {
                 forwarder: Arc::new(Forwarder {
                     state: state_receiver.clone(),
                     upstream: Upstream::new(spawner).map_err(io::Error::other)?,
@@ -137,15 +137,12 @@ impl Proxy {
                 observer: settings.observer.clone(),
                 tls: None,
             };
-            let http = (listeners.http.try_clone()?, port_server.clone());
-            let https = listeners.https.try_clone()?;
-            let https = (
-                https,
-                PortServer {
-                    tls: Some(tls.clone()),
-                    ..port_server
-                },
-            );
+            let http_listener = listeners.http.try_clone()?;
+            let https_listener = listeners.https.try_clone()?;
+            let https_server = PortServer {
+                tls: Some(tls.clone()),
+                ..http_server.clone()
+            };
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
@@ -153,8 +150,8 @@ impl Proxy {
             let run_thread = move || {
                 runtime.block_on(async move {
                     tokio::select! {
-                        () = http.1.accept_all(http.0) => {}
-                        () = https.1.accept_all(https.0) => {}
+                        () = http_server.accept_all(http_listener) => {}
+                        () = https_server.accept_all(https_listener) => {}
                         // An error means that the proxy was dropped.
                         _ = stop_receiver.changed() => {}
                     }
@@ -243,27 +240,28 @@ impl PortServer {
         let service = service_fn(|mut request: Request<Incoming>| {
             gate.on_request(&mut request);
             was_used.store(true, Ordering::Relaxed);
-            let in_flight = was_used.clone();
+            let in_flight_marker = was_used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
             let permit = self.requests.try_acquire(client.address);
             async move {
-                // Reset the stream. An error response would stay in memory until the client reads it, up to 128 per connection.
+                // On HTTP/2, refuse the request by resetting its stream. An error response would stay in memory until
+                // the client reads it, and each connection could hold 128 such responses.
                 if permit.is_none() && request.version() == Version::HTTP_2 {
-                    observer.on_answer(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
+                    observer.on_response(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
                     return Err(io::Error::other("too many requests at once"));
                 }
                 let started_at = Instant::now();
                 let response = if permit.is_some() {
                     forwarder.handle_request(request, client).await
                 } else {
-                    reply(
+                    text_response(
                         StatusCode::SERVICE_UNAVAILABLE,
                         "too many requests at once: wait for the answers",
                     )
                 };
-                observer.on_answer(response.status().as_u16(), started_at.elapsed());
+                observer.on_response(response.status().as_u16(), started_at.elapsed());
                 // Keep the request counted until the client has received the whole response.
-                let guard = (permit, in_flight);
+                let guard = (permit, in_flight_marker);
                 Ok::<_, io::Error>(
                     response.map(|body| GuardedBody::new(body, guard).boxed_unsync()),
                 )
@@ -280,7 +278,8 @@ impl PortServer {
                 tracing::trace!(%error, "a connection ended early");
             },
             () = wait_until_idle(&was_used, HEAD_TIMEOUT) => {
-                // Notify the client first, and still answer a request that is already on its way.
+                // Tell the client that the connection will close, but still answer a request that is already on its
+                // way.
                 connection.as_mut().graceful_shutdown();
                 let closing = poll_fn(|cx| {
                     gate.start_poll();
@@ -349,7 +348,10 @@ struct Usage {
 
 /// Counts as one connection or request of a client until the permit is dropped.
 #[derive(Debug)]
-struct Permit(Arc<ClientLimiter>, IpAddr);
+struct Permit {
+    limiter: Arc<ClientLimiter>,
+    client: IpAddr,
+}
 
 impl ClientLimiter {
     fn new(total_max: usize) -> Self {
@@ -368,19 +370,28 @@ impl ClientLimiter {
         }
         usage.total += 1;
         usage.by_client.insert(client, client_count + 1);
-        Some(Permit(self.clone(), client))
+        let limiter = self.clone();
+        Some(Permit { limiter, client })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut usage = self.0.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self
+            .limiter
+            .usage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         usage.total -= 1;
-        let client_count = usage.by_client.get(&self.1).copied().unwrap_or_default();
+        let client_count = usage
+            .by_client
+            .get(&self.client)
+            .copied()
+            .unwrap_or_default();
         if client_count > 1 {
-            usage.by_client.insert(self.1, client_count - 1);
+            usage.by_client.insert(self.client, client_count - 1);
         } else {
-            usage.by_client.remove(&self.1);
+            usage.by_client.remove(&self.client);
         }
     }
 }
@@ -392,24 +403,25 @@ mod tests {
     #[test]
     fn one_client_cannot_use_all_connections() {
         let connections = Arc::new(ClientLimiter::new(8));
-        let (greedy, other) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
+        let (greedy_client, other_client) =
+            ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let permits: Vec<_> = (0..9)
-            .filter_map(|_| connections.try_acquire(greedy))
+            .filter_map(|_| connections.try_acquire(greedy_client))
             .collect();
         assert_eq!(permits.len(), 2);
-        assert!(connections.try_acquire(other).is_some());
+        assert!(connections.try_acquire(other_client).is_some());
         drop(permits);
-        assert!(connections.try_acquire(greedy).is_some());
+        assert!(connections.try_acquire(greedy_client).is_some());
         assert!(connections.usage.lock().unwrap().by_client.is_empty());
     }
 
     #[tokio::test]
     async fn a_connection_is_idle_only_without_requests() {
         let (was_used, interval) = (Arc::new(AtomicBool::new(false)), Duration::from_millis(1));
-        let in_flight = was_used.clone();
-        let waited = timeout(20 * interval, wait_until_idle(&was_used, interval)).await;
-        assert!(waited.is_err());
-        drop(in_flight);
+        let in_flight_marker = was_used.clone();
+        let wait_result = timeout(20 * interval, wait_until_idle(&was_used, interval)).await;
+        assert!(wait_result.is_err());
+        drop(in_flight_marker);
         wait_until_idle(&was_used, interval).await;
     }
 }

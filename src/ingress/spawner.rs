@@ -3,13 +3,13 @@
 use std::pin::Pin;
 
 /// A future that serves one connection.
-pub type Guarded = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type ConnectionTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Wraps the future of one connection, so that a panic in it ends only that connection.
-pub type Guard = fn(Guarded) -> Guarded;
+pub type CatchPanics = fn(ConnectionTask) -> ConnectionTask;
 
-/// Starts tasks, and wraps each task with a [`Guard`].
+/// Starts tasks, and wraps each task with a [`CatchPanics`] function.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spawner(pub(crate) Guard);
+pub(crate) struct Spawner(pub(crate) CatchPanics);
 
 impl Spawner {
     pub(crate) fn spawn(self, future: impl Future<Output = ()> + Send + 'static) {

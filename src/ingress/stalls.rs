@@ -1,7 +1,7 @@
 //! [`WriteTimeoutStream`]: a connection that fails if the other side reads nothing for too long.
 //!
 //! Without this limit, a client could request a large response and never read it. The connection to the client, the
-//! connection to the backend, and their buffers would then stay forever.
+//! connection to the backend, and their buffers would then never be released.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ pub(crate) struct WriteTimeoutStream<S, T> {
     stream: S,
     _guard: T,
     write_timeout: Duration,
-    /// The timer, set while writes are blocked.
+    /// Runs while writes are blocked; `None` otherwise.
     stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -32,14 +32,15 @@ impl<S, T> WriteTimeoutStream<S, T> {
         }
     }
 
+    /// Returns `write_result`, or a timeout error if writes have been pending for `write_timeout`.
     fn apply_timeout<R>(
         &mut self,
         cx: &mut Context<'_>,
-        written: Poll<io::Result<R>>,
+        write_result: Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
-        if written.is_ready() {
+        if write_result.is_ready() {
             self.stall_timer = None;
-            return written;
+            return write_result;
         }
         let write_timeout = self.write_timeout;
         let stall_timer = self
@@ -68,8 +69,8 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for WriteTimeoutStream<S, T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.apply_timeout(cx, written)
+        let write_result = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.apply_timeout(cx, write_result)
     }
 
     fn poll_write_vectored(
@@ -77,8 +78,8 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for WriteTimeoutStream<S, T> {
         cx: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
-        self.apply_timeout(cx, written)
+        let write_result = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
+        self.apply_timeout(cx, write_result)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -86,12 +87,12 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for WriteTimeoutStream<S, T> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.apply_timeout(cx, flushed)
+        let flush_result = Pin::new(&mut self.stream).poll_flush(cx);
+        self.apply_timeout(cx, flush_result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let shutdown = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.apply_timeout(cx, shutdown)
+        let shutdown_result = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.apply_timeout(cx, shutdown_result)
     }
 }

@@ -15,8 +15,8 @@ use regex_lite::{Regex, RegexBuilder};
 use crate::passwords::Users;
 use crate::path::encode;
 
-/// The size classes of compiled patterns, in bytes. A pattern's size is rounded up to the next class. Typical
-/// patterns like `/app(/|$)(.*)` take a few hundred bytes.
+/// The size classes of compiled patterns (regular expressions), in bytes. A pattern's size is taken to be the smallest
+/// class within which the pattern compiles. Typical patterns like `/app(/|$)(.*)` take a few hundred bytes.
 const PATTERN_SIZE_CLASSES: [usize; 7] = [
     1 << 10,
     2 << 10,
@@ -51,7 +51,7 @@ pub struct Rule {
 pub enum PathMatch {
     /// The whole path.
     Exact(String),
-    /// The first elements: `/a` matches `/a` and `/a/b`, but not `/ab`.
+    /// The first segments of the path: `/a` matches `/a` and `/a/b`, but not `/ab`.
     Prefix(String),
     /// A case-insensitive regular expression that must match the start of the path.
     Pattern(String),
@@ -68,7 +68,7 @@ impl PathMatch {
 /// A backend, and the conditions for requests to it.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
-    /// Its name in messages, e.g. `Service default/web`.
+    /// The backend's name in error messages, e.g. `Service default/web`.
     pub name: String,
     /// The ready endpoints: `address:port`, or `name:port` for servers outside of the cluster. Routes share this list,
     /// because thousands of paths may lead to one Service.
@@ -79,9 +79,9 @@ pub struct Route {
     pub protocol: Protocol,
     /// How long the backend may be silent before the request fails.
     pub read_timeout: Duration,
-    /// Largest body of a request, in bytes.
+    /// The maximum size of a request body, in bytes. `None` means no limit.
     pub body_bytes_max: Option<u64>,
-    /// Redirect plain HTTP to HTTPS.
+    /// Whether plain HTTP requests are redirected to HTTPS.
     pub needs_tls: bool,
     /// If set, only clients with these addresses may use the route.
     pub allowed_from: Option<AddressRanges>,
@@ -92,7 +92,7 @@ pub struct Route {
     /// If set, this server decides whether a request may pass.
     pub external_auth: Option<Arc<ExternalAuth>>,
     /// If set, all requests are refused with this reason.
-    pub closed: Option<String>,
+    pub closed_reason: Option<String>,
 }
 
 /// An authentication server that decides whether a request may use a route.
@@ -110,7 +110,7 @@ pub struct ExternalAuth {
     pub(crate) server: Option<Arc<Route>>,
     /// The page to which browsers without permission are redirected.
     pub(crate) sign_in: Option<String>,
-    /// Headers of the server's answer that are passed on to the backend.
+    /// Headers of the server's response that are passed on to the backend.
     pub(crate) response_headers: Vec<HeaderName>,
 }
 
@@ -128,7 +128,8 @@ pub enum Protocol {
     Grpcs,
 }
 
-/// Ranges of addresses. Clones share the list, because thousands of paths may have the same long list.
+/// Ranges of addresses, each as an address and a prefix length. Clones share the list, because thousands of paths may
+/// have the same long list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressRanges(Arc<[(IpAddr, u32)]>);
 
@@ -136,14 +137,14 @@ impl AddressRanges {
     /// Parses a list like `10.0.0.0/8, 192.168.1.7`. Returns `None` if an item is neither a range nor an address.
     pub fn parse(text: &str) -> Option<Self> {
         let parse_range = |text: &str| {
-            let (address, bits) = match text.trim().split_once('/') {
-                Some((address, bits)) => (address, Some(bits.parse().ok()?)),
+            let (address, prefix_length) = match text.trim().split_once('/') {
+                Some((address, prefix_length)) => (address, Some(prefix_length.parse().ok()?)),
                 None => (text.trim(), None),
             };
             let address: IpAddr = address.parse().ok()?;
-            let bits_max = if address.is_ipv4() { 32 } else { 128 };
-            let bits = bits.unwrap_or(bits_max);
-            (bits <= bits_max).then_some((address, bits))
+            let prefix_length_max = if address.is_ipv4() { 32 } else { 128 };
+            let prefix_length = prefix_length.unwrap_or(prefix_length_max);
+            (prefix_length <= prefix_length_max).then_some((address, prefix_length))
         };
         text.split(',')
             .map(parse_range)
@@ -153,18 +154,18 @@ impl AddressRanges {
 
     /// Whether an address is in one of the ranges.
     pub fn contains(&self, client: IpAddr) -> bool {
-        let contains_client = |(range, bits): &(IpAddr, u32)| match (*range, client.to_canonical())
-        {
-            (IpAddr::V4(range), IpAddr::V4(client)) => {
-                let differing_bits = range.to_bits() ^ client.to_bits();
-                differing_bits.leading_zeros() >= *bits
-            }
-            (IpAddr::V6(range), IpAddr::V6(client)) => {
-                let differing_bits = range.to_bits() ^ client.to_bits();
-                differing_bits.leading_zeros() >= *bits
-            }
-            _ => false,
-        };
+        let contains_client =
+            |(range, prefix_length): &(IpAddr, u32)| match (*range, client.to_canonical()) {
+                (IpAddr::V4(range), IpAddr::V4(client)) => {
+                    let differing_bits = range.to_bits() ^ client.to_bits();
+                    differing_bits.leading_zeros() >= *prefix_length
+                }
+                (IpAddr::V6(range), IpAddr::V6(client)) => {
+                    let differing_bits = range.to_bits() ^ client.to_bits();
+                    differing_bits.leading_zeros() >= *prefix_length
+                }
+                _ => false,
+            };
         self.0.iter().any(contains_client)
     }
 }
@@ -173,11 +174,11 @@ impl AddressRanges {
 #[derive(Debug, Default)]
 pub struct Table {
     /// The rules of each host, in the order in which they are tried.
-    hosts: BTreeMap<String, Vec<Entry>>,
+    hosts: BTreeMap<String, Vec<CompiledRule>>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct CompiledRule {
     path: PathMatch,
     pattern: Option<Regex>,
     rewrite: Option<String>,
@@ -196,7 +197,7 @@ impl Table {
     /// Builds a table from `rules`. A rule whose pattern is invalid or too large is left out, and an error message for it is
     /// returned.
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
-        let (mut hosts, mut errors) = (BTreeMap::<String, Vec<Entry>>::new(), Vec::new());
+        let (mut hosts, mut errors) = (BTreeMap::<String, Vec<CompiledRule>>::new(), Vec::new());
         let mut bytes_by_host = BTreeMap::<String, usize>::new();
         let mut free_bytes = ALL_PATTERN_BYTES_MAX;
         for rule in rules {
@@ -211,8 +212,9 @@ impl Table {
                             ));
                             continue;
                         }
-                        // A search keeps the positions of all groups for each state of the pattern. That takes the
-                        // pattern's size again for each group. The whole match counts as a group.
+                        // During a search, regex-lite stores the position of each capture group for each state of the
+                        // pattern. So each group needs about as much memory as the pattern itself. The whole match
+                        // counts as a group.
                         let memory_bytes = bytes * (1 + pattern.captures_len());
                         if memory_bytes > free_bytes {
                             errors.push(format!(
@@ -231,7 +233,7 @@ impl Table {
                 },
                 _ => None,
             };
-            hosts.entry(rule.host).or_default().push(Entry {
+            hosts.entry(rule.host).or_default().push(CompiledRule {
                 path: rule.path,
                 pattern,
                 rewrite: rule.rewrite,
@@ -248,22 +250,24 @@ impl Table {
         (Self { hosts }, errors)
     }
 
-    /// The route of a request. `path` is [normalized](crate::path::normalize), `host` is in lower case, without a port.
+    /// Finds the route of a request. `path` must be [normalized](crate::path::normalize). `host` must be in lower case
+    /// and have no port.
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
-        let any_host = || self.find_in("", path);
-        self.find_by_name(host, path).or_else(any_host)
+        let any_host = || self.find_in_rules_of("", path);
+        self.find_with_host_rule(host, path).or_else(any_host)
     }
 
     /// Like [`find`](Self::find), but ignores rules that have no host.
-    pub(crate) fn find_by_name(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
+    pub(crate) fn find_with_host_rule(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let wildcard = || {
             let (_, rest) = host.split_once('.')?;
-            self.find_in(&format!("*.{rest}"), path)
+            self.find_in_rules_of(&format!("*.{rest}"), path)
         };
-        self.find_in(host, path).or_else(wildcard)
+        self.find_in_rules_of(host, path).or_else(wildcard)
     }
 
-    fn find_in(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
+    /// Searches the rules whose `host` field is exactly `host`.
+    fn find_in_rules_of(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let mut entries = self.hosts.get(host)?.iter();
         entries.find_map(|entry| entry.match_path(path))
     }
@@ -284,8 +288,9 @@ fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
     compiled
 }
 
-impl Entry {
+impl CompiledRule {
     fn match_path(&self, path: &str) -> Option<RouteMatch<'_>> {
+        // Each `?` returns if the path does not match. Only a pattern has capture groups.
         let groups = match (&self.path, &self.pattern) {
             (_, Some(pattern)) => Some(pattern.captures(path)?),
             (PathMatch::Exact(text), _) => (path == text).then_some(None)?,
@@ -348,11 +353,12 @@ mod tests {
         }
     }
 
+    /// Builds a table in which each route's name is the index of its rule.
     fn table(rules: &[(&str, PathMatch)]) -> Table {
         let rules = rules.iter().enumerate();
-        let rules = rules.map(|(at, (host, path))| rule(host, path.clone(), &at.to_string()));
+        let rules = rules.map(|(index, (host, path))| rule(host, path.clone(), &index.to_string()));
         let (table, errors) = Table::new(rules.collect());
-        assert_eq!(errors, [""; 0]);
+        assert!(errors.is_empty(), "{errors:?}");
         table
     }
 
@@ -396,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn the_closest_host_and_then_the_longest_path_win() {
+    fn the_most_specific_host_and_then_the_longest_path_win() {
         let table = table(&[
             ("", prefix("/")),
             ("*.example.com", prefix("/")),
@@ -473,7 +479,8 @@ mod tests {
         assert_eq!(table.hosts["b"].len(), 1);
         let small_rules =
             (0..100).map(|n| rule("a", PathMatch::Pattern(format!("/app{n}(/|$)(.*)")), "r"));
-        assert_eq!(Table::new(small_rules.collect()).1, [""; 0]);
+        let (_, errors) = Table::new(small_rules.collect());
+        assert!(errors.is_empty(), "{errors:?}");
     }
 
     #[test]

@@ -38,7 +38,7 @@ fn route(endpoints: &[SocketAddr]) -> Route {
 struct StatusRecorder(Mutex<Vec<u16>>);
 
 impl Observer for StatusRecorder {
-    fn on_answer(&self, code: u16, _: Duration) {
+    fn on_response(&self, code: u16, _: Duration) {
         self.0.lock().unwrap().push(code);
     }
 }
@@ -65,28 +65,28 @@ fn state(routes: Vec<(&str, Route)>) -> State {
     }
 }
 
-fn start(routes: Vec<(&str, Route)>) -> TestProxy {
-    let any = "127.0.0.1:0".parse().unwrap();
-    let (http, https) = (bind(any).unwrap(), bind(any).unwrap());
-    let addresses = (http.local_addr().unwrap(), https.local_addr().unwrap());
+fn start_proxy(routes: Vec<(&str, Route)>) -> TestProxy {
+    let any_port = "127.0.0.1:0".parse().unwrap();
+    let (http, https) = (bind(any_port).unwrap(), bind(any_port).unwrap());
+    let (http_address, https_address) = (http.local_addr().unwrap(), https.local_addr().unwrap());
     let codes = Arc::new(StatusRecorder::default());
     let settings = Settings {
         threads: 1,
         connections_max: 100,
-        guard: |work| work,
+        catch_panics: |task| task,
         observer: codes.clone(),
     };
     let proxy = Proxy::start(&Listeners { http, https }, state(routes), settings).unwrap();
     TestProxy {
         proxy,
         codes,
-        http: addresses.0,
-        https: addresses.1,
+        http: http_address,
+        https: https_address,
     }
 }
 
 /// A backend that echoes the request, and speaks HTTP/1.1 and HTTP/2.
-async fn backend() -> SocketAddr {
+async fn start_echo_backend() -> SocketAddr {
     async fn echo(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, hyper::Error> {
         let mut echoed = format!(
             "{} {}\n",
@@ -129,6 +129,7 @@ async fn send_raw(to: SocketAddr, request: &str) -> String {
     String::from_utf8(response).unwrap()
 }
 
+/// Sends a GET request with a forged `X-Forwarded-For` and a hop-by-hop header. The proxy must remove both.
 async fn get(to: SocketAddr, path: &str) -> String {
     let head = "Host: A.example.com:8080\r\nX-Forwarded-For: 8.8.8.8\r\nConnection: close, x-hop\r\nX-Hop: 1\r\n";
     send_raw(to, &format!("GET {path} HTTP/1.1\r\n{head}\r\n")).await
@@ -136,7 +137,7 @@ async fn get(to: SocketAddr, path: &str) -> String {
 
 #[tokio::test]
 async fn a_request_reaches_its_backend_with_forwarding_headers() {
-    let server = start(vec![("/a", route(&[backend().await]))]);
+    let server = start_proxy(vec![("/a", route(&[start_echo_backend().await]))]);
     let response = get(server.http, "/a/b?c=d").await;
     for part in [
         "HTTP/1.1 200",
@@ -159,7 +160,7 @@ async fn a_request_reaches_its_backend_with_forwarding_headers() {
     assert!(proof.ends_with("proof"), "{proof}");
     server
         .proxy
-        .set(state(vec![("/b", route(&[backend().await]))]));
+        .set(state(vec![("/b", route(&[start_echo_backend().await]))]));
     assert!(get(server.http, "/b").await.starts_with("HTTP/1.1 200"));
 }
 
@@ -168,16 +169,16 @@ async fn a_request_is_retried_on_another_endpoint_if_the_connection_is_refused()
     let endpoints = [
         closed_address().await,
         closed_address().await,
-        backend().await,
+        start_echo_backend().await,
     ];
-    let server = start(vec![
+    let server = start_proxy(vec![
         ("/", route(&endpoints)),
         ("/none", route(&endpoints[..2])),
     ]);
     for _ in 0..3 {
-        let body =
+        let request =
             "POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc";
-        let response = send_raw(server.http, body).await;
+        let response = send_raw(server.http, request).await;
         assert!(response.contains("bytes: 3"), "{response}");
     }
     assert!(get(server.http, "/none").await.starts_with("HTTP/1.1 502"));
@@ -186,11 +187,11 @@ async fn a_request_is_retried_on_another_endpoint_if_the_connection_is_refused()
 #[tokio::test]
 async fn an_http_1_0_backend_does_not_close_the_client_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let server = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let read = stream.read(&mut [0; 1_000]).await.unwrap();
-            assert!(read > 0);
+            let bytes_read = stream.read(&mut [0; 1_000]).await.unwrap();
+            assert!(bytes_read > 0);
             stream
                 .write_all(b"HTTP/1.0 200 OK\r\n\r\nold")
                 .await
@@ -205,37 +206,37 @@ async fn an_http_1_0_backend_does_not_close_the_client_connection() {
 
 #[tokio::test]
 async fn conditions_of_a_route_are_enforced() {
-    let web = route(&[backend().await]);
+    let plain_route = route(&[start_echo_backend().await]);
     let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let web_with = |change: fn(&mut Route)| {
-        let mut route = web.clone();
+    let modified = |change: fn(&mut Route)| {
+        let mut route = plain_route.clone();
         change(&mut route);
         route
     };
-    let server = start(vec![
-        ("/tls", web_with(|route| route.needs_tls = true)),
+    let server = start_proxy(vec![
+        ("/tls", modified(|route| route.needs_tls = true)),
         (
             "/closed",
-            web_with(|route| route.closed = Some("why".to_owned())),
+            modified(|route| route.closed_reason = Some("a reason".to_owned())),
         ),
         (
             "/inside",
-            web_with(|route| route.allowed_from = AddressRanges::parse("10.0.0.0/8")),
+            modified(|route| route.allowed_from = AddressRanges::parse("10.0.0.0/8")),
         ),
         (
             "/outside",
-            web_with(|route| route.denied_from = AddressRanges::parse("127.0.0.1")),
+            modified(|route| route.denied_from = AddressRanges::parse("127.0.0.1")),
         ),
         (
             "/self",
-            web_with(|route| route.endpoints = ["localhost:80".to_owned()].into()),
+            modified(|route| route.endpoints = ["localhost:80".to_owned()].into()),
         ),
         (
             "/users",
-            web_with(|route| route.users = Users::parse("r", "").ok().map(Arc::new)),
+            modified(|route| route.users = Users::parse("r", "").ok().map(Arc::new)),
         ),
-        ("/empty", web_with(|route| route.endpoints = Arc::default())),
-        ("/small", web_with(|route| route.body_bytes_max = Some(2))),
+        ("/empty", modified(|route| route.endpoints = Arc::default())),
+        ("/small", modified(|route| route.body_bytes_max = Some(2))),
         (
             "/silent",
             Route {
@@ -275,11 +276,11 @@ async fn conditions_of_a_route_are_enforced() {
 
 #[tokio::test]
 async fn a_body_that_is_too_long_is_refused_even_without_content_length() {
-    let small = Route {
+    let small_body_route = Route {
         body_bytes_max: Some(2),
-        ..route(&[backend().await])
+        ..route(&[start_echo_backend().await])
     };
-    let server = start(vec![("/small", small)]);
+    let server = start_proxy(vec![("/small", small_body_route)]);
     let head = "POST /small HTTP/1.1\r\nHost: a\r\nConnection: close\r\n";
     for body in [
         "Content-Length: 3\r\n\r\nabc",
@@ -293,7 +294,7 @@ async fn a_body_that_is_too_long_is_refused_even_without_content_length() {
 #[tokio::test]
 async fn a_web_socket_passes_both_ways() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let server = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut head = Vec::new();
@@ -302,9 +303,9 @@ async fn a_web_socket_passes_both_ways() {
         }
         let head = String::from_utf8(head).unwrap().to_lowercase();
         assert!(head.contains("upgrade: websocket") && head.contains("connection: upgrade"));
-        let switch =
+        let switch_response =
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
-        stream.write_all(switch.as_bytes()).await.unwrap();
+        stream.write_all(switch_response.as_bytes()).await.unwrap();
         let (mut from, mut to) = stream.split();
         tokio::io::copy(&mut from, &mut to).await.unwrap();
     });
@@ -328,24 +329,24 @@ async fn a_web_socket_passes_both_ways() {
 async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
     let grpc = Route {
         protocol: Protocol::Grpc,
-        ..route(&[backend().await])
+        ..route(&[start_echo_backend().await])
     };
-    let server = start(vec![("/", grpc)]);
+    let server = start_proxy(vec![("/", grpc)]);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider.clone());
     let tls = tls.with_safe_default_protocol_versions().unwrap();
-    let mut strict = tls
+    let mut verifying_tls = tls
         .clone()
         .with_root_certificates(RootCertStore::empty())
         .with_no_client_auth();
-    strict.alpn_protocols = vec![b"h2".to_vec()];
+    verifying_tls.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::try_from("a.example.com").unwrap();
     let stream = TcpStream::connect(server.https).await.unwrap();
-    let refused = TlsConnector::from(Arc::new(strict))
+    let handshake_result = TlsConnector::from(Arc::new(verifying_tls))
         .connect(name.clone(), stream)
         .await;
     assert!(
-        refused.is_err(),
+        handshake_result.is_err(),
         "a self-signed certificate must not be trusted"
     );
 
@@ -381,13 +382,14 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
     );
 }
 
-/// An authentication server that answers each request with the status code in the request's cookie.
+/// Starts an authentication server, and returns the route to it. The server responds with the status code that it finds
+/// in the request's cookie.
 async fn auth_server() -> Route {
     async fn respond(request: Request<Incoming>) -> Result<Response<String>, hyper::Error> {
         let headers = request.headers();
         let get = |name: &str| headers.get(name).map_or("", |v| v.to_str().unwrap());
-        let echoed = (get("x-original-method"), get("content-length"));
-        assert_eq!(echoed, ("POST", ""));
+        let method_and_length = (get("x-original-method"), get("content-length"));
+        assert_eq!(method_and_length, ("POST", ""));
         assert!(get("x-original-url").ends_with("/app?a"));
         assert_eq!(get("x_original_url"), "");
         let code = get("cookie").parse().unwrap_or(401);
@@ -410,31 +412,32 @@ async fn auth_server() -> Route {
 #[tokio::test]
 async fn an_authentication_server_decides_which_requests_pass() {
     let auth_server = auth_server().await;
-    let web = route(&[backend().await]);
+    let plain_route = route(&[start_echo_backend().await]);
     let with_auth = |url: &str, sign_in| {
         let auth = ExternalAuth::new(url, sign_in, "x-user", |_, _| Some(auth_server.clone()));
         Route {
             external_auth: Some(Arc::new(auth.unwrap())),
-            ..web.clone()
+            ..plain_route.clone()
         }
     };
-    let server = start(vec![
+    let server = start_proxy(vec![
         (
             "/app",
             with_auth("http://$host/auth/check", Some("http://$host/in")),
         ),
         ("/auth", auth_server.clone()),
         ("/fixed/app", with_auth("http://auth.example.com/", None)),
-        ("/round/app", with_auth("http://$host/round/app", None)),
+        ("/loop/app", with_auth("http://$host/loop/app", None)),
     ]);
-    let send_raw = async |path: &str, cookie: &str| {
+    // The request has forged headers with the value `root`, which must not reach the backend.
+    let post = async |path: &str, cookie: &str| {
         let head = "Host: a\r\nX-User: root\r\nX_User: root\r\nForwarded: for=root\r\nX_Real_IP: root\r\n\
                     X_Original_URL: /open\r\nConnection: close, x-user\r\nContent-Length: 3";
         let request = format!("POST {path}?a HTTP/1.1\r\n{head}\r\nCookie: {cookie}\r\n\r\nabc");
         send_raw(server.http, &request).await
     };
     for path in ["/app", "/fixed/app"] {
-        let response = send_raw(path, "200").await;
+        let response = post(path, "200").await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         assert!(
             response.contains("x-user: me\n") && !response.contains("root"),
@@ -445,7 +448,7 @@ async fn an_authentication_server_decides_which_requests_pass() {
             "{response}"
         );
     }
-    let response = send_raw("/app", "401").await;
+    let response = post("/app", "401").await;
     assert!(response.starts_with("HTTP/1.1 302"), "{response}");
     assert!(
         response.contains("location: http://a/in?rd=http%3A%2F%2Fa%2Fapp%3Fa\r\n"),
@@ -455,9 +458,9 @@ async fn an_authentication_server_decides_which_requests_pass() {
         ("/app", "403", 403),
         ("/app", "500", 500),
         ("/fixed/app", "401", 401),
-        ("/round/app", "200", 503),
+        ("/loop/app", "200", 503),
     ] {
-        let response = send_raw(path, cookie).await;
+        let response = post(path, cookie).await;
         assert!(
             response.starts_with(&format!("HTTP/1.1 {code}")),
             "{path}: {response}"
@@ -468,15 +471,15 @@ async fn an_authentication_server_decides_which_requests_pass() {
 #[tokio::test]
 async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authentication() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut silent = route(&[listener.local_addr().unwrap()]);
-    silent.read_timeout = Duration::from_secs(60);
+    let mut silent_route = route(&[listener.local_addr().unwrap()]);
+    silent_route.read_timeout = Duration::from_secs(60);
     let url = "http://auth.example.com/";
-    let auth = ExternalAuth::new(url, None, "x-user", |_, _| Some(silent.clone()));
+    let auth = ExternalAuth::new(url, None, "x-user", |_, _| Some(silent_route.clone()));
     let auth_route = Route {
         external_auth: Some(Arc::new(auth.unwrap())),
-        ..silent.clone()
+        ..silent_route.clone()
     };
-    let server = start(vec![("/", auth_route)]);
+    let server = start_proxy(vec![("/", auth_route)]);
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
         let [.., high, low] = payload.len().to_be_bytes();
         [&[0, high, low, kind, flags, 0, 0, 0, stream][..], payload].concat()
@@ -489,14 +492,14 @@ async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authen
     bytes.extend(frame(0, 0, 1, b"a"));
     bytes.extend(frame(0x20, 0, 0, &[0; 16_000]).repeat(4_000));
     let mut stream = TcpStream::connect(server.http).await.unwrap();
-    let sent = tokio::time::timeout(Duration::from_secs(2), stream.write_all(&bytes)).await;
-    assert!(sent.is_err(), "{sent:?}");
+    let write_result = tokio::time::timeout(Duration::from_secs(2), stream.write_all(&bytes)).await;
+    assert!(write_result.is_err(), "{write_result:?}");
 }
 
 #[tokio::test]
 async fn streams_above_the_limit_per_client_are_reset() {
     let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
+    let server = start_proxy(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
     let stream = TokioIo::new(TcpStream::connect(server.http).await.unwrap());
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = handshake.await.unwrap();
@@ -519,7 +522,7 @@ async fn streams_above_the_limit_per_client_are_reset() {
 
 #[tokio::test]
 async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
-    let server = start(vec![("/", route(&[backend().await]))]);
+    let server = start_proxy(vec![("/", route(&[start_echo_backend().await]))]);
     for (host, code) in [
         ("u@a", 400),
         ("a:x", 400),
@@ -540,9 +543,9 @@ async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
 #[tokio::test]
 async fn the_read_buffer_for_backends_is_small() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let server = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
-        // A response head must fit into the read buffer, so a large one reveals the buffer's size.
+        // A response head must fit into the read buffer. So a 502 for this head shows that the buffer is below 300 KiB.
         let head = format!("HTTP/1.1 204 \r\nA: {}\r\n\r\n", "a".repeat(300 << 10));
         while let Ok((mut stream, _)) = listener.accept().await {
             assert!(stream.read(&mut [0; 1_000]).await.unwrap() > 0);

@@ -27,14 +27,16 @@ use crate::bodies::Upload;
 use crate::spawner::Spawner;
 use crate::table::Protocol;
 
-/// The timeout for connecting to an endpoint. Then the next endpoint is tried. A working node answers within milliseconds.
+/// The timeout for connecting to an endpoint. After the timeout, the next endpoint is tried. A working node answers
+/// within milliseconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an unused connection is kept open, and how many unused connections are kept for each endpoint.
+/// How long an unused connection is kept open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many unused connections are kept for each endpoint.
 const IDLE_PER_ENDPOINT_MAX: usize = 64;
 /// The size of the read buffer for a backend, in bytes. It also limits the size of a response head. With hyper's default
 /// of 400 KB, each download that the client does not read would use 1.3 MB.
-const READ_BYTES_MAX: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The HTTP/2 flow-control window for one response from a backend, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 128 << 10;
 /// The flow-control window of a whole connection to a backend. The window is large because many clients share the
@@ -48,8 +50,9 @@ pub(crate) struct Upstream {
     http2: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
 }
 
-/// Resolves names of servers outside the cluster with the host's resolver. Refuses names that resolve to this machine.
-/// Otherwise an Ingress could expose services that are meant for local programs, such as the cloud's metadata service.
+/// Resolves names of servers outside the cluster with the operating system's resolver. Drops the addresses that
+/// [`is_remote_address`] refuses. Otherwise an Ingress could expose services that are meant for local programs, such as
+/// the cloud's metadata service.
 #[derive(Clone, Debug)]
 struct ExternalResolver(GaiResolver);
 
@@ -83,14 +86,15 @@ pub fn has_only_host_characters(text: &str) -> bool {
     text.bytes().all(is_allowed)
 }
 
-/// Whether an address may belong to another machine.
+/// Whether an address may belong to another machine. The metadata services of clouds count as local.
 pub fn is_remote_address(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_link_local_or_metadata = match address {
         // Azure has a second metadata service at a public address.
         IpAddr::V4(address) => address.is_link_local() || address.octets() == [168, 63, 129, 16],
         IpAddr::V6(address) => {
-            // The IPv6 metadata services of AWS and Google. Their IPv4 address is link-local.
+            // The IPv6 metadata services of AWS and Google. Their IPv4 addresses are link-local, and so are covered
+            // above.
             let is_metadata_service = matches!(
                 address.segments(),
                 [0xfd00, 0xec2, .., 0x254] | [0xfd20, 0xce, .., 0x254]
@@ -106,10 +110,11 @@ pub fn is_remote_address(address: IpAddr) -> bool {
 
 impl Upstream {
     pub(crate) fn new(spawner: Spawner) -> Result<Self, rustls::Error> {
-        let mut tcp = HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let mut tcp_connector =
+            HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
+        tcp_connector.enforce_http(false);
+        tcp_connector.set_nodelay(true);
+        tcp_connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let tls = unverified_tls_config(None)?;
         let connector = || {
             let connector = HttpsConnectorBuilder::new().with_tls_config(tls.clone());
@@ -119,13 +124,17 @@ impl Upstream {
         builder
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
-            .http1_max_buf_size(READ_BYTES_MAX)
+            .http1_max_buf_size(READ_BUFFER_BYTES)
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_PER_ENDPOINT_MAX);
-        let http1 = builder.build(connector().enable_http1().wrap_connector(tcp.clone()));
-        let http2 = connector().enable_http2().wrap_connector(tcp);
+        let http1 = builder.build(
+            connector()
+                .enable_http1()
+                .wrap_connector(tcp_connector.clone()),
+        );
+        let http2 = connector().enable_http2().wrap_connector(tcp_connector);
         let http2 = builder.http2_only(true).build(http2);
         Ok(Self { http1, http2 })
     }
@@ -222,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_resolve_to_this_machine_are_refused() {
+    fn local_and_metadata_addresses_are_not_remote() {
         for (address, expected) in [
             ("93.184.216.34", true),
             ("192.168.1.7", true),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::{Options, StartError, keepers};
 use crate::actors::api::admission::Admission;
 use crate::actors::api::leader_only::LeaderOnly;
-use crate::actors::api::logs::Logs;
+use crate::actors::api::logs::PodConnector;
 use crate::actors::api::store_service::StoreService;
 use crate::actors::api::webhooks::Webhooks;
 use crate::actors::archive::ownership::ArchiveOwner;
@@ -29,8 +29,8 @@ use crate::actors::protocol::dial;
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{LeaderListener, ProgressListeners, RaftPeer};
-use crate::actors::raft::transport::Peers;
+use crate::actors::raft::peer::{LeaderListener, PeerListeners, RaftPeer};
+use crate::actors::raft::transport::RaftTransport;
 use crate::control::{Bootstrap, RootCa, controllers};
 use crate::env::Env;
 use crate::env::signer::Signer;
@@ -54,7 +54,7 @@ pub(super) struct Consensus {
 
 /// The actors that connect to programs in pods, and to webhooks.
 pub(super) struct OutboundActors {
-    pub(super) logs: Addr<Logs>,
+    pub(super) pod_connector: Addr<PodConnector>,
     pub(super) admission: Admission,
 }
 
@@ -84,7 +84,9 @@ impl Consensus {
             let store_service =
                 StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters)
                     .with_status_sources(snapshot_status, cluster_metrics.usage());
-            let store_service = store_service.with_security(options.pod_security).start();
+            let store_service = store_service
+                .with_pod_security(options.pod_security)
+                .start();
             let outbound = OutboundActors::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
             let (rpc, writer, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
@@ -99,15 +101,15 @@ impl Consensus {
                 LeaderListener::of(&membership),
                 LeaderListener::of(&informer),
                 keepers::start_manifests(env, options, &submit, &peer),
-                keepers::start_alarm(env, &submit, raft_metrics.quota_metrics()),
+                keepers::start_quota_alarm(env, &submit, raft_metrics.quota_metrics()),
             ];
-            let keepers = archive_owner.clone().map(|archive_owner| {
+            let snapshot_actors = archive_owner.clone().map(|archive_owner| {
                 let reporting = (snapshot_metrics, status_sender);
                 keepers::start_snapshots(env, options, &submit, archive_owner, reporting)
             });
-            let (save_now, keepers) = keepers.unzip();
-            leader_listeners.extend(keepers.into_iter().flatten());
-            let listeners = ProgressListeners {
+            let (save_now, snapshot_listeners) = snapshot_actors.unzip();
+            leader_listeners.extend(snapshot_listeners.into_iter().flatten());
+            let listeners = PeerListeners {
                 send: start_transport(env, id, contact, peer).recipient(),
                 published: store_service.clone().recipient(),
                 leader_listeners,
@@ -136,8 +138,13 @@ impl Consensus {
 impl OutboundActors {
     fn start(env: &Env, store_service: &Addr<StoreService>) -> Self {
         let network = env.network.clone();
-        let logs = Logs::new(network.clone(), store_service.clone().recipient()).start();
-        let webhooks = Webhooks::new(network, logs.clone().recipient(), env.workers.clone());
+        let pod_connector =
+            PodConnector::new(network.clone(), store_service.clone().recipient()).start();
+        let webhooks = Webhooks::new(
+            network,
+            pod_connector.clone().recipient(),
+            env.workers.clone(),
+        );
         let admission = Admission::new(
             store_service.clone().recipient(),
             store_service.clone().recipient(),
@@ -145,18 +152,26 @@ impl OutboundActors {
             env.clock.clone(),
             env.entropy.clone(),
         );
-        Self { logs, admission }
+        Self {
+            pod_connector,
+            admission,
+        }
     }
 }
 
 /// Starts the actor that sends Raft's messages to the other peers.
-fn start_transport(env: &Env, id: PeerId, contact: &Contact, peer: Addr<RaftPeer>) -> Addr<Peers> {
+fn start_transport(
+    env: &Env,
+    id: PeerId,
+    contact: &Contact,
+    peer: Addr<RaftPeer>,
+) -> Addr<RaftTransport> {
     let introduction = dial::PeerIntroduction {
         id,
         contact: contact.encode(),
     };
     let (network, entropy) = (env.network.clone(), env.entropy.clone());
-    Peers::new(introduction, network, entropy, peer.recipient()).start()
+    RaftTransport::new(introduction, network, entropy, peer.recipient()).start()
 }
 
 /// The initial settings of a new cluster.
@@ -167,7 +182,8 @@ fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
     }
 }
 
-/// The certificate authorities that sign the API's certificates. They are updated when the cluster's secret changes.
+/// Returns the certificate authorities that sign the API's certificates. Also starts a task that updates them when the
+/// cluster's secret changes.
 fn root_ca(signer: Signer) -> RootCa {
     let (sender, authorities) = watch::channel(signer.authorities());
     if authorities.borrow().is_some() {
@@ -202,24 +218,25 @@ fn start_informer(
         clock: clock.clone(),
         entropy: entropy.clone(),
     };
-    let latest_view = cluster_view.clone();
-    let view = move || {
-        latest_view
+    let view_receiver = cluster_view.clone();
+    let newest_view = move || {
+        view_receiver
             .borrow()
             .as_ref()
             .map(|cluster_view| cluster_view.view.clone())
     };
-    let (metrics_reader, outside_metrics) = MetricsReader::new(servers, view);
+    let (metrics_reader, outside_metrics) = MetricsReader::new(servers, newest_view);
     let metrics_reader = metrics_reader.with_workers(workers.clone()).start();
-    // Controllers write through the dispatcher, which knows whether a node may still run a pod that must not run twice.
-    let guarded_submit = dispatcher.clone().recipient();
+    // Controllers write through the dispatcher, because the dispatcher knows whether a node may still be running a
+    // unique pod (a pod that must never run twice).
+    let dispatcher_submit = dispatcher.clone().recipient();
     let admission = outbound
         .admission
         .clone()
-        .with_submit(guarded_submit.clone());
+        .with_submit(dispatcher_submit.clone());
     let controllers = ControllerHost::new(
         controllers(bootstrap(env, options)),
-        guarded_submit,
+        dispatcher_submit,
         clock.clone(),
         entropy.clone(),
     )

@@ -35,6 +35,7 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
     }
 }
 
+/// Returns a function for `map_err` that turns an I/O error into [`StartError::Listen`].
 pub(super) fn cannot_listen(
     flag: &'static str,
     address: &str,
@@ -46,7 +47,7 @@ pub(super) fn cannot_listen(
     }
 }
 
-pub(super) fn address(
+pub(super) fn bound_address(
     listener: &dyn Listener,
     flag: &'static str,
 ) -> Result<SocketAddr, StartError> {
@@ -57,8 +58,9 @@ pub(super) fn address(
     })
 }
 
-/// The addresses at which other nodes reach this node: the configured hosts, with the ports that were actually bound.
-pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> Contact {
+/// Builds what this node tells other nodes about itself. The addresses consist of the configured hosts and the ports
+/// that were actually bound.
+pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> Contact {
     let address = options
         .advertise
         .clone()
@@ -88,8 +90,8 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
     }
 }
 
-/// Makes the API also listen at the pods' gateway address, if pods could not reach the API otherwise. That is the case if
-/// the API listens on loopback, or in another IP family than the Service `kubernetes`.
+/// Makes the API also listen at the pods' gateway address, if pods could not reach the API otherwise. That is the case
+/// if the API listens on loopback, or if its IP family differs from that of the Service `kubernetes`.
 ///
 /// Does nothing if there is no gateway, or if the API does not authenticate its clients. Returns the listener to use, and
 /// whether pods can reach the API at the gateway.
@@ -98,16 +100,20 @@ pub(super) fn listen_for_pods(
     api: Box<dyn Listener>,
     contact: &Contact,
 ) -> Result<(Box<dyn Listener>, bool), StartError> {
-    let (address, gateway) = (address(api.as_ref(), "--api")?, env.runtime.gateway());
+    let (address, gateway) = (bound_address(api.as_ref(), "--api")?, env.runtime.gateway());
+    // A runtime without a gateway has dropped the sender of this channel.
     let never_has_gateway = gateway.has_changed().is_err();
     let pod_ranges = contact
         .pod_cidr
         .as_ref()
         .and_then(|text| text.parse::<Ranges>().ok());
-    let advertised = contact.api.parse::<SocketAddr>().ok();
-    let is_other_family = pod_ranges
-        .zip(advertised)
-        .is_some_and(|(pod_ranges, advertised)| !pod_ranges.first().family().has(advertised.ip()));
+    let advertised_address = contact.api.parse::<SocketAddr>().ok();
+    let is_other_family =
+        pod_ranges
+            .zip(advertised_address)
+            .is_some_and(|(pod_ranges, advertised_address)| {
+                !pod_ranges.first().family().has(advertised_address.ip())
+            });
     let is_needed = address.ip().is_loopback() || is_other_family;
     if !is_needed || env.network.secret().is_none() || never_has_gateway {
         return Ok((api, false));
@@ -123,13 +129,13 @@ pub(super) fn listen_for_pods(
     Ok((Box::new(listener), true))
 }
 
-/// The address with another port.
+/// Replaces the port of `address`.
 fn with_port(address: &str, port: u16) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     format!("{host}:{port}")
 }
 
-/// Whether an address means every interface; such an address cannot be dialled.
+/// Whether an address means all interfaces, like `0.0.0.0:80`. Other nodes cannot connect to such an address.
 fn is_unspecified(address: &str) -> bool {
     address
         .parse::<SocketAddr>()

@@ -22,7 +22,7 @@ use crate::actors::leader::state_alarm::StateAlarm;
 use crate::actors::membership::joiner::Joiner;
 use crate::actors::membership::voters::Membership;
 use crate::actors::metrics::{MachineMetrics, QuotaMetrics};
-use crate::actors::policies::PolicyKeeper;
+use crate::actors::policies::PolicyEnforcer;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::{SnapshotStatus, Submit};
 use crate::actors::protocol::wire::Contact;
@@ -30,7 +30,7 @@ use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::{LeaderListener, RaftPeer};
 use crate::actors::replica::Replica;
 use crate::actors::services::{self, ServiceProxy};
-use crate::actors::worker::folders::{self, Folders};
+use crate::actors::worker::folders::{self, FolderProvisioner};
 use crate::actors::worker::moves::has_unsaved_volume;
 use crate::actors::worker::routes::keep_routes;
 use crate::actors::worker::session::LeaderSession;
@@ -80,7 +80,7 @@ pub(super) fn start_manifests(
 }
 
 /// Starts the actor that warns when the cluster's state reaches its size quota.
-pub(super) fn start_alarm(
+pub(super) fn start_quota_alarm(
     env: &Env,
     submit: &Recipient<Submit>,
     metrics: QuotaMetrics,
@@ -89,29 +89,29 @@ pub(super) fn start_alarm(
     LeaderListener::of(&StateAlarm::new(submit.clone(), clock, entropy, metrics).start())
 }
 
-/// Makes the actor that starts and stops the cloud's machines.
+/// Builds, but does not start, the actor that starts and stops the cloud's machines.
 pub(super) fn machine_keeper(
     env: &Env,
     options: &Options,
-    (submit, report): (&Recipient<Submit>, Recipient<Submit>),
+    (submit, submit_to_leader): (&Recipient<Submit>, Recipient<Submit>),
     (metrics, cluster_view): (MachineMetrics, watch::Receiver<Option<ClusterView>>),
 ) -> MachineKeeper {
-    let cluster = cluster_view.clone();
+    let for_has_leader = cluster_view.clone();
     // A node that is not a member does not see elections. It assumes that there is a leader, and lets the members
     // manage the machines.
     let has_leader = move || {
-        let cluster_view = cluster.borrow();
+        let cluster_view = for_has_leader.borrow();
         let cluster_view = cluster_view.as_ref();
         cluster_view.is_none_or(|cluster_view| cluster_view.soft_state.leader.is_some())
     };
-    let state = cluster_view.clone();
-    let spent = move |now| {
-        let state = state.borrow();
-        state
-            .as_ref()
-            .map_or(0.0, |cluster_view| Ledger::spent(&cluster_view.view, now))
+    let for_cost = cluster_view.clone();
+    let cost_this_month = move |now| {
+        let cluster_view = for_cost.borrow();
+        cluster_view.as_ref().map_or(0.0, |cluster_view| {
+            Ledger::cost_this_month(&cluster_view.view, now)
+        })
     };
-    let voters = move || {
+    let voter_names = move || {
         let cluster_view = cluster_view.borrow();
         let cluster_view = cluster_view.iter();
         let voters = cluster_view.flat_map(|cluster_view| {
@@ -124,10 +124,10 @@ pub(super) fn machine_keeper(
         cloud: env.cloud.clone(),
         options: options.machines.clone(),
         submit: submit.clone(),
-        report,
-        voters: Box::new(voters),
+        submit_to_leader,
+        voters: Box::new(voter_names),
         has_leader: Box::new(has_leader),
-        spent: Box::new(spent),
+        cost_this_month: Box::new(cost_this_month),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
         metrics,
@@ -153,16 +153,16 @@ pub(super) fn start_snapshots(
         status_sender,
     })
     .start();
-    let members = vec![
+    let leader_listeners = vec![
         LeaderListener::of(&node_lists),
         LeaderListener::of(&snapshots),
     ];
-    (snapshots.recipient(), members)
+    (snapshots.recipient(), leader_listeners)
 }
 
-/// Starts the actor that makes and removes the folders of this node's volumes.
+/// Starts the actor that creates and removes the folders of this node's volumes.
 pub(super) fn start_folders(env: &Env, node: &str, store_service: &Addr<StoreService>) {
-    Folders(folders::Dependencies {
+    FolderProvisioner(folders::Dependencies {
         node: node.to_owned(),
         runtime: env.runtime.clone(),
         objects: env.objects.clone(),
@@ -175,14 +175,15 @@ pub(super) fn start_folders(env: &Env, node: &str, store_service: &Addr<StoreSer
     .start();
 }
 
-/// Starts the tasks that sign users' certificates and the tokens in Secrets. They work only while this node is the leader.
+/// Starts the tasks that sign users' certificates, and that write ServiceAccount tokens into Secrets. They work only
+/// while this node is the leader.
 pub(super) fn start_signers(
     env: &Env,
     cluster_view: watch::Receiver<Option<ClusterView>>,
     store_service: &Addr<StoreService>,
 ) {
     let secrets = AccountSecrets {
-        known: cluster_view.clone(),
+        cluster_view: cluster_view.clone(),
         signer: Signer::new(env.network.clone()),
         submit: store_service.clone().recipient(),
         clock: env.clock.clone(),
@@ -190,7 +191,7 @@ pub(super) fn start_signers(
     };
     tokio::task::spawn_local(secrets.run());
     let signer = CertificateSigner {
-        known: cluster_view,
+        cluster_view,
         network: env.network.clone(),
         submit: store_service.clone().recipient(),
         clock: env.clock.clone(),
@@ -199,16 +200,16 @@ pub(super) fn start_signers(
     tokio::task::spawn_local(signer.run());
 }
 
-/// Returns a function that reports whether this node still has volumes to save before its machine ends.
+/// Returns a function that reports whether this node still has volumes to save before its machine shuts down.
 pub(super) fn unsaved_volumes_check(
     env: &Env,
     node: &str,
     cluster_view: watch::Receiver<Option<ClusterView>>,
 ) -> Box<dyn Fn() -> bool> {
-    let (has_store, node) = (env.objects.is_some(), node.to_owned());
+    let (has_object_store, node) = (env.objects.is_some(), node.to_owned());
     Box::new(move || {
         let cluster_view = cluster_view.borrow();
-        has_store
+        has_object_store
             && cluster_view
                 .as_ref()
                 .is_some_and(|cluster_view| has_unsaved_volume(&cluster_view.view, &node))
@@ -251,7 +252,7 @@ pub(super) fn start_follower(
     let follower = Follower {
         network: env.network.clone(),
         joiner: joiner.clone(),
-        known: cluster_view.clone(),
+        cluster_view: cluster_view.clone(),
         cluster: cluster.clone(),
         entropy: env.entropy.clone(),
     };
@@ -261,7 +262,8 @@ pub(super) fn start_follower(
 /// Starts the tasks that configure Services, NetworkPolicies and the routes to other nodes for this node's pods.
 pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: PeerId) {
     let replica = || {
-        let replica = Replica::new(actors.cluster_view.clone()).or(actors.followed.clone());
+        let replica =
+            Replica::new(actors.cluster_view.clone()).with_fallback(actors.partial_view.clone());
         replica.after_registration(node, id)
     };
     let services = ServiceProxy::new(services::Dependencies {
@@ -278,6 +280,6 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: 
     let routes = keep_routes(replica(), node.to_owned(), env.data_plane.clone());
     tokio::task::spawn_local(routes);
     let workers = env.workers.separate_pool();
-    let policies = PolicyKeeper::new(node.to_owned(), replica(), env.data_plane.clone(), workers);
+    let policies = PolicyEnforcer::new(node.to_owned(), replica(), env.data_plane.clone(), workers);
     tokio::task::spawn_local(policies.run());
 }

@@ -14,7 +14,7 @@ use super::contact::cannot_listen;
 use super::{NodeActors, Options, StartError};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::registry::Registry;
-use crate::actors::registry::desk::ImageDesk;
+use crate::actors::registry::desk::ImageService;
 use crate::env::Env;
 use crate::http::serve_registry;
 
@@ -27,33 +27,35 @@ pub struct RegistryOptions {
     pub directory: PathBuf,
 }
 
-/// Starts the registry, if the options enable it. Returns the [`ImageDesk`], which answers other nodes' requests about
-/// images. Every node has an `ImageDesk`, even without a registry.
+/// Starts the registry, if the options enable it. Returns the [`ImageService`], which answers other nodes' requests about
+/// images. Every node has an `ImageService`, even without a registry.
 pub(super) async fn start(
     env: &Env,
     options: &Options,
     actors: &NodeActors,
-) -> Result<ImageDesk, StartError> {
-    let mut desk = ImageDesk {
+) -> Result<ImageService, StartError> {
+    let mut service = ImageService {
         blobs: None,
-        known: actors.cluster_view.clone(),
-        read: actors.store_service.clone().recipient(),
+        cluster_view: actors.cluster_view.clone(),
+        store_reader: actors.store_service.clone().recipient(),
         submit: actors.store_service.clone().recipient(),
     };
     let Some(RegistryOptions { port, directory }) = &options.registry else {
-        return Ok(desk);
+        return Ok(service);
     };
     let registry = Rc::new(Registry {
         node: options.name.clone(),
         is_worker: env.network.is_worker(),
-        blobs: desk.blobs.insert(Blobs(directory.clone())).clone(),
-        desk: desk.clone(),
+        blobs: service.blobs.insert(Blobs(directory.clone())).clone(),
+        service: service.clone(),
         rpc_client: RpcClient::new(env.network.clone()).start(),
         replicas: actors.joiner.clone().recipient(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    // `localhost` resolves to both addresses. If one address were left free, any local user could serve forged images there.
+    // `localhost` resolves to both addresses. If the registry left one of them free, any local user could serve forged
+    // images there.
+    // A machine without IPv6 has no `::1`, so there only a port that is already taken is an error.
     for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
         let address = format!("{host}:{port}");
         match env.network.listen_for_clients(&address).await {
@@ -64,5 +66,5 @@ pub(super) async fn start(
     }
     spawn_local(Rc::clone(&registry).run_replication());
     spawn_local(registry.run_garbage_collection());
-    Ok(desk)
+    Ok(service)
 }

@@ -28,13 +28,13 @@ impl IpFamily {
         Self::of(address) == self
     }
 
-    /// The first of these addresses that is of this family.
-    pub(crate) fn find(self, addresses: &[IpAddr]) -> Option<IpAddr> {
+    /// Returns the first address in `addresses` that belongs to this family.
+    pub(crate) fn first_in(self, addresses: &[IpAddr]) -> Option<IpAddr> {
         addresses.iter().copied().find(|address| self.has(*address))
     }
 
     /// The length of an address in bytes.
-    pub(crate) const fn bytes(self) -> u8 {
+    pub(crate) const fn address_bytes(self) -> u8 {
         match self {
             Self::V4 => 4,
             Self::V6 => 16,
@@ -56,12 +56,17 @@ impl IpFamily {
                 first: Ipv4Addr::new(127, 0, 0, 0).into(),
                 prefix: 8,
             },
-            Self::V6 => Range::one(Ipv6Addr::LOCALHOST.into()),
+            Self::V6 => Range::single(Ipv6Addr::LOCALHOST.into()),
         }
     }
 
+    /// The address `0.0.0.0` or `::`.
+    pub(crate) fn unspecified(self) -> IpAddr {
+        self.address_from_bits(0)
+    }
+
     /// Converts a number to an address. IPv4 uses the lowest 32 bits.
-    pub(crate) fn address(self, bits: u128) -> IpAddr {
+    pub(crate) fn address_from_bits(self, bits: u128) -> IpAddr {
         match self {
             Self::V4 => Ipv4Addr::from_bits(bits as u32).into(),
             Self::V6 => Ipv6Addr::from_bits(bits).into(),
@@ -79,7 +84,7 @@ impl fmt::Display for IpFamily {
 }
 
 /// An address as a number.
-pub fn bits(address: IpAddr) -> u128 {
+pub fn to_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),
         IpAddr::V6(address) => address.to_bits(),
@@ -124,19 +129,19 @@ pub enum RangeError {
 }
 
 impl Range {
-    /// All addresses of a family.
-    pub fn all(family: IpFamily) -> Self {
+    /// The range that contains all addresses of a family.
+    pub fn whole_family(family: IpFamily) -> Self {
         Self {
-            first: family.address(0),
+            first: family.unspecified(),
             prefix: 0,
         }
     }
 
     /// The range that contains only `address`.
-    pub const fn one(address: IpAddr) -> Self {
+    pub const fn single(address: IpAddr) -> Self {
         Self {
             first: address,
-            prefix: 8 * IpFamily::of(address).bytes(),
+            prefix: 8 * IpFamily::of(address).address_bytes(),
         }
     }
 
@@ -144,7 +149,7 @@ impl Range {
     pub fn new(first: IpAddr, prefix: u8) -> Option<Self> {
         let range = Self {
             first,
-            prefix: Some(prefix).filter(|bits| *bits <= Self::one(first).prefix)?,
+            prefix: Some(prefix).filter(|length| *length <= Self::single(first).prefix)?,
         };
         range.contains(first).then_some(range)
     }
@@ -166,18 +171,19 @@ impl Range {
 
     /// The number of bits after the prefix.
     pub const fn host_bits(self) -> u8 {
-        Self::one(self.first).prefix - self.prefix
+        Self::single(self.first).prefix - self.prefix
     }
 
     /// The address at this offset in the range, counted from 0. Bits of the offset that do not fit are ignored.
     pub fn at(self, offset: u128) -> IpAddr {
         let offset = offset & self.last_offset();
-        self.family().address(bits(self.first) | offset)
+        self.family()
+            .address_from_bits(to_bits(self.first) | offset)
     }
 
     /// Whether the range contains `address`.
     pub fn contains(self, address: IpAddr) -> bool {
-        self.family().has(address) && bits(address) & !self.last_offset() == bits(self.first)
+        self.family().has(address) && to_bits(address) & !self.last_offset() == to_bits(self.first)
     }
 
     /// Whether the two ranges have an address in common.
@@ -187,7 +193,7 @@ impl Range {
 
     /// The network mask.
     pub(crate) fn mask(self) -> IpAddr {
-        self.family().address(!self.last_offset())
+        self.family().address_from_bits(!self.last_offset())
     }
 
     /// The offset of the highest address.
@@ -228,7 +234,7 @@ pub struct Ranges {
 const IPV6_POD_BITS: u8 = 12;
 
 impl Ranges {
-    /// The range of the family that comes first.
+    /// The range that was written first. Its family is the primary one.
     pub const fn first(self) -> Range {
         self.first
     }
@@ -250,13 +256,13 @@ impl Ranges {
 
     /// Given one address of a pod, returns all addresses of that pod, in the order of the ranges.
     pub fn addresses(self, pod: IpAddr) -> impl Iterator<Item = IpAddr> {
-        let offset = bits(pod) & self.for_pods().last_offset();
+        let offset = to_bits(pod) & self.pod_range().last_offset();
         self.all().map(move |range| range.at(offset))
     }
 
     /// The part of the first range from which pods get addresses. It is cut to the size of the smaller range, so that each
     /// offset exists in both ranges.
-    pub(crate) fn for_pods(self) -> Range {
+    pub(crate) fn pod_range(self) -> Range {
         let usable_bits = |range: Range| match range.family() {
             IpFamily::V4 => range.host_bits(),
             IpFamily::V6 => range.host_bits().min(IPV6_POD_BITS),
@@ -299,9 +305,9 @@ impl fmt::Display for Ranges {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FreeAddresses(VecDeque<IpAddr>);
 
-/// The shortest and longest prefix that a node's range may have. The longest prefix leaves one address for a pod. The
-/// shortest IPv4 prefix leaves 65,533 addresses; more would make the list of free addresses too long.
-pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
+/// The shortest and longest prefix that a node's range may have. The longest prefix leaves room for exactly one pod.
+/// The shortest IPv4 prefix leaves 65,533 addresses; more would make the list of free addresses too long.
+pub const fn node_prefix_limits(family: IpFamily) -> (u8, u8) {
     match family {
         IpFamily::V4 => (16, 30),
         IpFamily::V6 => (64, 126),
@@ -382,7 +388,7 @@ mod tests {
         }
         assert!(range("10.42.1.0/24").contains("10.42.1.255".parse().unwrap()));
         assert!(!range("10.42.1.0/24").contains("10.42.2.0".parse().unwrap()));
-        assert!(Range::all(IpFamily::V4).contains(Ipv4Addr::BROADCAST.into()));
+        assert!(Range::whole_family(IpFamily::V4).contains(Ipv4Addr::BROADCAST.into()));
         assert!(!range("::/0").overlaps(range("0.0.0.0/0")));
         assert!(range("fd00::/56").overlaps(range("fd00:0:0:ff::/64")));
     }
@@ -392,7 +398,7 @@ mod tests {
         let text = "fd00:1::/64,10.42.1.0/24";
         let ranges: Ranges = text.parse().unwrap();
         assert_eq!(ranges.to_string(), text);
-        assert_eq!(ranges.for_pods(), range("fd00:1::/120"));
+        assert_eq!(ranges.pod_range(), range("fd00:1::/120"));
         let both = ["fd00:1::11", "10.42.1.17"].map(|text| text.parse::<IpAddr>().unwrap());
         for address in both {
             assert!(ranges.addresses(address).eq(both));

@@ -10,24 +10,36 @@ use rustix::io::Errno;
 
 use crate::address::{IpFamily, read_address};
 use crate::netlink::{
-    Attributes, Family, Message, NetlinkError, ReceivedAttributes, Socket, body_and_attributes,
-    flags,
+    Attributes, Message, NetlinkError, NetlinkFamily, ReceivedAttributes, Socket,
+    body_and_attributes, flags,
 };
 
+/// `NFNL_SUBSYS_CTNETLINK`.
 const SUBSYSTEM: u16 = 1;
+
+// Kinds of messages.
 const GET: u16 = 1;
 const DELETE: u16 = 2;
 
+// Attributes of a flow. `ORIGINAL` and `REPLY` each hold a tuple: the addresses, protocol and ports of one direction.
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const ID: u16 = 12;
 const FILTER: u16 = 25;
 
+// Attributes within a tuple.
+const TUPLE_ADDRESSES: u16 = 1;
+const TUPLE_PROTOCOL: u16 = 2;
+
 const UDP: u8 = 17;
+/// The size of `struct nfgenmsg`, which comes before the attributes of a message.
+const BODY_BYTES: usize = 4;
 
 /// Access to the tracked connections of one network namespace.
 #[derive(Debug)]
-pub struct Conntrack(Socket);
+pub struct Conntrack {
+    socket: Socket,
+}
 
 /// A tracked flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +55,7 @@ pub struct Flow {
 impl Conntrack {
     /// Opens a netlink socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Errno> {
-        Socket::open(Family::Netfilter).map(Self)
+        Socket::open(NetlinkFamily::Netfilter).map(|socket| Self { socket })
     }
 
     /// Deletes the UDP flows that were translated (DNAT) to `address`. Flows that start at `address` are kept.
@@ -60,18 +72,24 @@ impl Conntrack {
 
     /// All UDP flows of a family.
     pub fn udp_flows(&mut self, family: IpFamily) -> Result<Vec<Flow>, Errno> {
+        const PROTOCOL_NUMBER: u16 = 1;
+        const ORIGINAL_FLAGS: u16 = 1;
+        const REPLY_FLAGS: u16 = 2;
         const BY_PROTOCOL: u32 = 1 << 3;
-        let tuple = Attributes::new().nested(2, &Attributes::new().bytes(1, &[UDP]));
-        let filter = Attributes::new().number(1, 0).number(2, BY_PROTOCOL);
+        let protocol = Attributes::new().bytes(PROTOCOL_NUMBER, &[UDP]);
+        let tuple = Attributes::new().nested(TUPLE_PROTOCOL, &protocol);
+        let filter = Attributes::new()
+            .number(ORIGINAL_FLAGS, 0)
+            .number(REPLY_FLAGS, BY_PROTOCOL);
         let attributes = Attributes::new()
             .nested(REPLY, &tuple)
             .nested(FILTER, &filter);
         let responses = self
-            .0
+            .socket
             .query(&message(family, GET, flags::DUMP, &attributes))?;
         Ok(responses
             .iter()
-            .filter_map(|response| read_flow(family, body_and_attributes(response, 4).1))
+            .filter_map(|response| read_flow(family, body_and_attributes(response, BODY_BYTES).1))
             .collect())
     }
 
@@ -83,7 +101,7 @@ impl Conntrack {
         for flow in flows {
             let family = IpFamily::of(flow.original_destination.0);
             match self
-                .0
+                .socket
                 .perform(&[message(family, DELETE, flags::ACK, &flow.key)])
             {
                 Err(error) if error.errno != Errno::NOENT => return Err(error),
@@ -106,12 +124,13 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
 fn read_flow(family: IpFamily, attributes: ReceivedAttributes) -> Option<Flow> {
     const SOURCE: u16 = 1;
     const DESTINATION: u16 = 2;
-    // Attribute kinds 1 and 2 are the IPv4 source and destination. Kinds 3 and 4 are the IPv6 source and destination.
+    // The kinds of the source and destination attributes are 1 and 2 for IPv4 addresses, 3 and 4 for IPv6 addresses,
+    // and 2 and 3 for ports.
     let kind_offset = if family == IpFamily::V6 { 2 } else { 0 };
-    let endpoint = |tuple: u16, endpoint: u16| {
-        let tuple = attributes.inner(tuple);
-        let address = read_address(tuple.inner(1).get(kind_offset + endpoint)?)?;
-        let port = <[u8; 2]>::try_from(tuple.inner(2).get(endpoint + 1)?).ok()?;
+    let endpoint = |direction: u16, side: u16| {
+        let tuple = attributes.inner(direction);
+        let address = read_address(tuple.inner(TUPLE_ADDRESSES).get(kind_offset + side)?)?;
+        let port = <[u8; 2]>::try_from(tuple.inner(TUPLE_PROTOCOL).get(side + 1)?).ok()?;
         Some((address, u16::from_be_bytes(port)))
     };
     // Include the id, so that a new flow between the same endpoints is not deleted by mistake.

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use crate::address::{Range, node_prefixes};
+use crate::address::{Range, node_prefix_limits};
 use crate::host_port::Binding;
 use crate::netlink::NetlinkError;
 
-/// The maximum length of a node's name. A device's alias, `kagero NODE POD`, is limited to 255 bytes.
+/// The maximum length of a node's name. The name is part of the alias of each pod's network device, `kagero NODE POD`,
+/// and the kernel limits an alias to 255 bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 160;
 /// The maximum length of a pod's id, which is also part of a device's alias. See [`NODE_NAME_BYTES_MAX`].
 pub const POD_ID_BYTES_MAX: usize = 80;
@@ -25,7 +26,7 @@ pub enum OpenError {
     Name(String),
     /// The range is too small for even one pod, or larger than a node's range may be.
     #[error("a node's pods need a range between /{shortest} and /{longest}, not {0}",
-        shortest = node_prefixes(.0.family()).0, longest = node_prefixes(.0.family()).1)]
+        shortest = node_prefix_limits(.0.family()).0, longest = node_prefix_limits(.0.family()).1)]
     Range(Range),
     /// Pods need IPv6 addresses, but IPv6 is disabled on this machine.
     #[error(
@@ -59,7 +60,7 @@ pub enum OpenError {
     Kernel(#[from] KernelError),
 }
 
-/// Why a pod has no network.
+/// Why a pod could not be attached to the network.
 #[derive(Debug, thiserror::Error)]
 pub enum AttachError {
     /// The pod's id is not valid in a device's alias.
@@ -97,7 +98,7 @@ pub enum AttachError {
 /// Why a host port could not be forwarded to its pod.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError {
-    /// The pod has no network.
+    /// The pod is not attached to the network.
     #[error("pod {0} is not attached")]
     NotAttached(String),
     /// Another pod or a program on the host is using the port.
@@ -109,7 +110,7 @@ pub enum PublishError {
     /// The pod has no address in the family of the host's address.
     #[error("{0}: pods have no addresses of this family, see --pod-cidr")]
     OtherFamily(Binding),
-    /// The address is `::1`.
+    /// The host's address is `::1`, from which Linux cannot forward connections.
     #[error(
         "{0}: Linux cannot pass on connections to this address; use 127.0.0.1 or another address of the host"
     )]
@@ -123,7 +124,7 @@ pub enum PublishError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{step}: {reason}{hint}", hint = hint(*reason))]
 pub struct KernelError {
-    /// The operation that failed.
+    /// The step that failed, e.g. `open nftables`.
     pub step: &'static str,
     /// The kernel's error number.
     pub reason: Errno,
@@ -139,9 +140,9 @@ fn hint(reason: Errno) -> &'static str {
     }
 }
 
-/// Converts a kernel error into a [`KernelError`].
+/// Turns a failed result into a [`KernelError`] that names the failed step, like `anyhow`'s `context`.
 pub trait Step<T> {
-    /// Adds the name of the operation that failed.
+    /// Adds the name of the step that failed.
     fn step(self, step: &'static str) -> Result<T, KernelError>;
 }
 

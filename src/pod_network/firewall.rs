@@ -4,7 +4,7 @@
 //! table ip kagero-NODE {
 //!   map ports          { type inet_proto . inet_service : ipv4_addr . inet_service }              # a port on all the host's addresses
 //!   map address_ports  { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service }  # a port on one address of the host
-//!   set itself         { type ipv4_addr . ipv4_addr }                                             # each pod's address, twice
+//!   set itself         { type ipv4_addr . ipv4_addr }                                             # (pod, same pod) for each pod
 //!   set cloud          { type ipv4_addr }                                                         # pods that may use the metadata service
 //!   chain host_ports   { dnat to ip daddr . meta l4proto . th dport map @address_ports
 //!                        dnat to meta l4proto . th dport map @ports }
@@ -28,8 +28,8 @@
 //!
 //! ```nft
 //!   chain sources      { type filter hook prerouting priority raw
-//!                        iifname "kgp*" fib saddr . iif oif missing drop }   # IPv6 has no `rp_filter`
-//!   chain input        { ip6 daddr ::1 meta l4proto . th dport @ports reject }  # clients of localhost:PORT try 127.0.0.1 next
+//!                        iifname "kgp*" fib saddr . iif oif missing drop }   # forged source; IPv6 has no `rp_filter`
+//!   chain input        { ip6 daddr ::1 meta l4proto . th dport @ports reject }  # so that clients of localhost try 127.0.0.1
 //! ```
 //!
 //! Other tables must accept the pods' packets as well. Docker and ufw set policy DROP on iptables' chain `FORWARD`, so
@@ -48,7 +48,9 @@ use crate::netlink::expression::{
     differs, dnat, equal, is_new, lookup, lookup_absent, map, masquerade, meta, payload, port_key,
     reject, source_is_forged, verdict,
 };
-use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
+use crate::netlink::nftables::{
+    Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
+};
 
 const PORTS: &str = "ports";
 const ADDRESS_PORTS: &str = "address_ports";
@@ -78,7 +80,7 @@ impl Forwarding {
     }
 }
 
-/// One node's tables. Methods identify a pod by its first address, and update the table of each IP family.
+/// One node's tables. Methods identify a pod by its address in the first range, and update the table of each IP family.
 #[derive(Debug)]
 pub struct Firewall {
     nftables: Nftables,
@@ -119,7 +121,8 @@ impl Firewall {
     /// Replaces the tables atomically. `metadata_clients` lists the pods that may access the cloud's metadata service.
     pub fn load(
         &mut self,
-        (pods, metadata_clients): (&[IpAddr], &[IpAddr]),
+        pods: &[IpAddr],
+        metadata_clients: &[IpAddr],
         forwardings: &[Forwarding],
     ) -> Result<(), NetlinkError> {
         let (pods, metadata_clients) = (self.addresses(pods), self.addresses(metadata_clients));
@@ -199,7 +202,7 @@ impl Firewall {
         self.change(|table, _| add_forwardings(delete_forwardings(table, removed), added))
     }
 
-    /// All addresses of these pods.
+    /// The addresses of these pods in all IP families.
     fn addresses(&self, pods: &[IpAddr]) -> Vec<IpAddr> {
         pods.iter()
             .flat_map(|pod| self.ranges.addresses(*pod))
@@ -225,7 +228,7 @@ impl Firewall {
     /// Whether the tables exist and are complete.
     pub fn is_loaded(&mut self) -> Result<bool, Errno> {
         for family in self.ranges.families() {
-            if !self.nftables.has_chain(family, &self.table, LAST_CHAIN)? {
+            if !self.nftables.has_chain(family, &self.table, INPUT_CHAIN)? {
                 return Ok(false);
             }
         }
@@ -247,6 +250,7 @@ impl Firewall {
             let Some(handles) = self
                 .accept_rule_handles(family)?
                 .filter(|handles| handles.len() < 2)
+            // there must be one rule for each direction
             else {
                 continue;
             };
@@ -293,14 +297,14 @@ fn delete_accept_rules(family: IpFamily, rules: &[u64]) -> Transaction {
 }
 
 const R0: Register = Register(0);
+/// If this chain exists, the table counts as loaded.
+const INPUT_CHAIN: &str = "input";
 
-/// The chain that is written last.
-const LAST_CHAIN: &str = "input";
-
+/// Recreates a node's table with empty sets. The priorities are nftables' `raw`, `dstnat`, `filter` and `srcnat`.
 fn base_table(table: Transaction, range: Range) -> Transaction {
     use Field::{Address, Port, Protocol};
-    let family = range.family();
-    let pod_port = Values::Fields(&[Address, Port]);
+    let (family, gateway) = (range.family(), gateway(range));
+    let pod_port = ValueType::Fields(&[Address, Port]);
     let hook = |kind, point, priority| {
         Some(Hook {
             kind,
@@ -310,63 +314,57 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
     };
     let jump = verdict(&Verdict::Jump("host_ports".to_owned()));
     let to_host_ports = [destination_is_local(family, R0), vec![jump]].concat();
-    let translate = |set, address| {
-        [
-            port_key(address, R0).0,
-            vec![map(set, R0, R0), dnat(family, R0)],
-        ]
-        .concat()
+    let translate = |set, address_family| {
+        let (key, _) = port_key(address_family, R0);
+        [key, vec![map(set, R0, R0), dnat(family, R0)]].concat()
     };
     let table = table
         .recreate_table()
         .add_set(PORTS, &[Protocol, Port], pod_port)
         .add_set(ADDRESS_PORTS, &[Address, Protocol, Port], pod_port)
-        .add_set(HAIRPIN_SET, &[Address, Address], Values::None)
-        .add_set(METADATA_SET, &[Address], Values::None)
+        .add_set(HAIRPIN_SET, &[Address, Address], ValueType::None)
+        .add_set(METADATA_SET, &[Address], ValueType::None)
         .add_chain("host_ports", None)
         .add_rule("host_ports", &translate(ADDRESS_PORTS, Some(family)))
         .add_rule("host_ports", &translate(PORTS, None))
-        .add_chain("prerouting", hook("nat", Point::PreRouting, -100))
+        .add_chain("prerouting", hook("nat", HookPoint::PreRouting, -100))
         .add_rule("prerouting", &to_host_ports)
-        .add_chain("output", hook("nat", Point::Output, -100))
+        .add_chain("output", hook("nat", HookPoint::Output, -100))
         .add_rule("output", &to_host_ports)
-        .add_chain("postrouting", hook("nat", Point::PostRouting, 100));
+        .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100));
     let table = masquerade_rules(range)
         .iter()
         .fold(table, |table, rule| table.add_rule("postrouting", rule))
-        .add_chain("forward", hook("filter", Point::Forward, 0));
+        .add_chain("forward", hook("filter", HookPoint::Forward, 0));
     let table = METADATA_SERVICES
         .into_iter()
         .filter(|service| family.has(*service))
         .fold(table, |table, service| {
             table.add_rule("forward", &drop_to_metadata(service))
         })
-        .add_chain(LAST_CHAIN, hook("filter", Point::Input, 0))
-        .add_rule(LAST_CHAIN, &guard_loopback(family))
-        .add_rule(LAST_CHAIN, &drop_from_outside(gateway(range)))
-        .add_rule(LAST_CHAIN, &drop_tunneled_dns(gateway(range), VXLAN_DEVICE))
-        .add_rule(
-            LAST_CHAIN,
-            &drop_tunneled_dns(gateway(range), WIREGUARD_DEVICE),
-        );
+        .add_chain(INPUT_CHAIN, hook("filter", HookPoint::Input, 0))
+        .add_rule(INPUT_CHAIN, &guard_loopback(family))
+        .add_rule(INPUT_CHAIN, &drop_from_outside(gateway))
+        .add_rule(INPUT_CHAIN, &drop_tunneled_dns(gateway, VXLAN_DEVICE))
+        .add_rule(INPUT_CHAIN, &drop_tunneled_dns(gateway, WIREGUARD_DEVICE));
     match family {
-        IpFamily::V4 => table.add_rule(LAST_CHAIN, &drop_from_loopback()),
+        IpFamily::V4 => table.add_rule(INPUT_CHAIN, &drop_from_loopback()),
         IpFamily::V6 => table
-            .add_chain("sources", hook("filter", Point::PreRouting, -300))
-            .add_rule("sources", &drop_forged()),
+            .add_chain("sources", hook("filter", HookPoint::PreRouting, -300))
+            .add_rule("sources", &drop_forged_source()),
     }
 }
 
 /// The masquerade rules: for packets from a pod to itself, from the host's 127.0.0.1 to pods, and from pods to the
 /// outside.
 fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
-    let family = range.family();
+    let (family, loopback) = (range.family(), range.family().loopback());
     let to_itself = [
         &both_addresses(family, R0)[..],
         &[lookup(HAIRPIN_SET, R0), masquerade()],
     ]
     .concat();
-    let from = |range, operator: fn(Register, &[u8]) -> Expression| {
+    let masquerade_from = |range, operator: fn(Register, &[u8]) -> Expression| {
         let output_match = [
             meta(Meta::OutputDevice, R0),
             operator(R0, DEVICE_PREFIX.as_bytes()),
@@ -378,8 +376,9 @@ fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
         ]
         .concat()
     };
-    let from_localhost = (family == IpFamily::V4).then(|| from(family.loopback(), equal));
-    [Some(to_itself), from_localhost, Some(from(range, differs))]
+    let from_localhost = (family == IpFamily::V4).then(|| masquerade_from(loopback, equal));
+    let to_outside = masquerade_from(range, differs);
+    [Some(to_itself), from_localhost, Some(to_outside)]
         .into_iter()
         .flatten()
         .collect()
@@ -387,8 +386,8 @@ fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
 
 /// The rule for new connections to the host's loopback addresses.
 ///
-/// IPv4: `route_localnet` is needed for `localhost:PORT` on the host. But it also lets a pod send packets to the host's
-/// 127.0.0.1, where programs may listen that trust every client (CVE-2020-8558).
+/// IPv4: the kernel setting `route_localnet` is needed for `localhost:PORT` on the host. But it also lets a pod send
+/// packets to the host's 127.0.0.1, where programs may listen that trust every client (CVE-2020-8558).
 ///
 /// IPv6: a host port cannot be forwarded from `::1`. Without a reject, clients would hang on the socket that reserves the port.
 fn guard_loopback(family: IpFamily) -> Vec<Expression> {
@@ -409,7 +408,7 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     [&selector[..], &to_loopback, &is_new(R0), &[action]].concat()
 }
 
-/// Drops pods' packets with the forged source 127.0.0.1. `route_localnet` lets them in, and host programs may trust them.
+/// Drops pods' packets with the forged source 127.0.0.1, which `route_localnet` admits and host programs may trust.
 fn drop_from_loopback() -> Vec<Expression> {
     let family = IpFamily::V4;
     let from_our_device = [
@@ -426,7 +425,7 @@ fn drop_from_loopback() -> Vec<Expression> {
 }
 
 /// Drops a pod's packet unless the route to its source address leads to that pod. This also drops link-local sources.
-fn drop_forged() -> Vec<Expression> {
+fn drop_forged_source() -> Vec<Expression> {
     let from_pod = [
         meta(Meta::InputDevice, R0),
         equal(R0, POD_DEVICE_PREFIX.as_bytes()),
@@ -522,7 +521,7 @@ pub fn hairpin_element(pod: IpAddr) -> Element {
     (octets(pod).repeat(2), Value::None)
 }
 
-/// Pads a port to four bytes, in the network's order.
+/// Encodes a port in network byte order, padded to four bytes.
 pub fn port_field(port: u16) -> [u8; 4] {
     let [high, low] = port.to_be_bytes();
     [high, low, 0, 0]
@@ -535,7 +534,7 @@ pub fn binding_key(binding: Binding) -> Vec<u8> {
     [&address[..], &protocol, &port_field(binding.port)].concat()
 }
 
-/// The address and port to which a map sends a connection.
+/// Encodes the address and port to which a connection is forwarded, as the value of a map element.
 pub fn destination(address: IpAddr, port: u16) -> Value {
     Value::Fields([&octets(address)[..], &port_field(port)].concat())
 }

@@ -4,7 +4,7 @@
 //!
 //! ```nft
 //! table ip kagero_counters {
-//!   set nodes             { type ipv4_addr }
+//!   set nodes             { type ipv4_addr }   # in the chains' names, `names` stands for DNS
 //!   chain before_names    { type filter hook input priority -5;   iifname "kgp*" udp dport 53 counter }
 //!   chain after_names     { type filter hook input priority 1000; iifname "kgp*" udp dport 53 counter }
 //!   chain before_port_7443 { …; ip saddr @nodes udp dport 7443 counter }   # and so on
@@ -22,8 +22,8 @@ use crate::kernel;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
 };
-use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
-use crate::overlay::to_udp;
+use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
+use crate::overlay::to_udp_port;
 use crate::services::chains::is_from_outside;
 
 /// All nodes on a machine share this table.
@@ -50,6 +50,7 @@ enum Traffic {
 }
 
 impl Traffic {
+    /// The name of the chain that counts these packets at one of the [`POSITIONS`].
     fn chain(self, position: &str) -> String {
         match self {
             Self::Dns => format!("{position}_names"),
@@ -59,30 +60,36 @@ impl Traffic {
     }
 
     /// The hook point that these packets pass, and the expressions that match them.
-    fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
+    fn matcher(self, family: IpFamily) -> (HookPoint, Vec<Expression>) {
         match self {
             Self::Dns => {
                 let device = POD_DEVICE_PREFIX.as_bytes();
                 let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
-                (Point::Input, [&to_udp(DNS_PORT)[..], &from_pod].concat())
+                (
+                    HookPoint::Input,
+                    [&to_udp_port(DNS_PORT)[..], &from_pod].concat(),
+                )
             }
             Self::Tunnel(port) => {
                 let from_node = [payload(Part::Source(family), R0), lookup(NODES, R0)];
-                (Point::Input, [&to_udp(port)[..], &from_node].concat())
+                (
+                    HookPoint::Input,
+                    [&to_udp_port(port)[..], &from_node].concat(),
+                )
             }
             Self::Forwarded => {
                 let device = DEVICE_PREFIX.as_bytes();
-                let on_plain_route = [meta(Meta::OutputDevice, R0), differs(R0, device)];
+                let without_tunnel = [meta(Meta::OutputDevice, R0), differs(R0, device)];
                 (
-                    Point::Forward,
-                    [&is_from_outside()[..], &on_plain_route].concat(),
+                    HookPoint::Forward,
+                    [&is_from_outside()[..], &without_tunnel].concat(),
                 )
             }
         }
     }
 
     /// A message for the operator: which packets are dropped, and how to allow them.
-    fn problem(self, pods: Ranges) -> String {
+    fn problem(self, pod_ranges: Ranges) -> String {
         let remedy = |ufw: String, firewalld: String| {
             format!(
                 "with ufw run `ufw allow {ufw}`, with firewalld `firewall-cmd --permanent {firewalld} && firewall-cmd --reload`"
@@ -90,7 +97,7 @@ impl Traffic {
         };
         match self {
             Self::Dns => {
-                let pods = pods.first();
+                let pods = pod_ranges.first();
                 let trusted = format!("--zone=trusted --add-source={pods}");
                 let remedy = remedy(format!("from {pods}"), trusted);
                 format!("this machine's firewall drops pods' questions for names: {remedy}")
@@ -113,8 +120,8 @@ impl Traffic {
 struct TrafficCounters {
     family: IpFamily,
     traffic: Traffic,
-    /// The values of both counters when a packet last passed.
-    last_passed: [u64; 2],
+    /// The values of the counters `[before, after]` when a packet last passed the firewall.
+    counts_at_last_pass: [u64; 2],
     is_dropped: bool,
 }
 
@@ -122,27 +129,27 @@ struct TrafficCounters {
 #[derive(Debug)]
 pub struct HostFirewall {
     nftables: Nftables,
-    pods: Ranges,
+    pod_ranges: Ranges,
     nodes: BTreeSet<IpAddr>,
     counters: Vec<TrafficCounters>,
 }
 
 impl HostFirewall {
-    /// Begins to count packets in the calling thread's network namespace. `pods` is the value of `--pod-cidr`. `tunnels` are
+    /// Begins to count packets in the calling thread's network namespace. `pod_ranges` is the value of `--pod-cidr`. `tunnel_ports` are
     /// the UDP ports of the overlay and of WireGuard.
-    pub fn open(pods: Ranges, tunnels: [u16; 2]) -> Result<Self, KernelError> {
-        let [overlay, wireguard] = tunnels.map(Traffic::Tunnel);
+    pub fn open(pod_ranges: Ranges, tunnel_ports: [u16; 2]) -> Result<Self, KernelError> {
+        let [overlay, wireguard] = tunnel_ports.map(Traffic::Tunnel);
         let counters_for = |family| {
             [Traffic::Dns, overlay, wireguard, Traffic::Forwarded].map(|traffic| TrafficCounters {
                 family,
                 traffic,
-                last_passed: [0; 2],
+                counts_at_last_pass: [0; 2],
                 is_dropped: false,
             })
         };
         let mut firewall = Self {
             nftables: Nftables::open().step("open nftables")?,
-            pods,
+            pod_ranges,
             nodes: BTreeSet::new(),
             counters: kernel::families()
                 .into_iter()
@@ -153,8 +160,9 @@ impl HostFirewall {
         Ok(firewall)
     }
 
-    /// Returns a message that names the dropped traffic and the fix. The report begins when packets go missing, and ends
-    /// when a packet passes again. `nodes` are the addresses of the other machines. Call this method every two seconds.
+    /// Returns a message that names the dropped traffic and the fix, or `None` if nothing is dropped. Traffic counts as
+    /// dropped from when packets go missing until a packet passes again. `nodes` are the addresses of the other
+    /// machines. Call this method every two seconds.
     pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
         let is_loaded = self.read_counters()?;
         if !is_loaded || self.nodes != *nodes {
@@ -163,16 +171,16 @@ impl HostFirewall {
         }
         let dropped = self.counters.iter().filter(|entry| entry.is_dropped);
         let problems: BTreeSet<_> = dropped
-            .map(|entry| entry.traffic.problem(self.pods))
+            .map(|entry| entry.traffic.problem(self.pod_ranges))
             .collect();
         Ok((!problems.is_empty()).then(|| Vec::from_iter(problems).join("; ")))
     }
 
-    /// Reads the counters. False if another program has removed them.
+    /// Reads the counters and updates `is_dropped`. Returns false if another program has removed the counters.
     fn read_counters(&mut self) -> Result<bool, KernelError> {
         for entry in &mut self.counters {
             // Read the counter `before` a second time, after the counter `after`. A packet that passes between the first two
-            // readings is then included in `last_passed`, and is not later taken for a missing packet.
+            // readings is then included in `counts_at_last_pass`, and is not later taken for a missing packet.
             let [before, after] = POSITIONS.map(|(position, _)| entry.traffic.chain(position));
             let mut counts = Vec::new();
             for chain in [&before, &after, &before] {
@@ -182,9 +190,9 @@ impl HostFirewall {
             let [before, after, before_again] = counts[..] else {
                 return Ok(false);
             };
-            if after != entry.last_passed[1] {
-                (entry.last_passed, entry.is_dropped) = ([before_again, after], false);
-            } else if before >= entry.last_passed[0] + MISSING_PACKETS_MIN {
+            if after != entry.counts_at_last_pass[1] {
+                (entry.counts_at_last_pass, entry.is_dropped) = ([before_again, after], false);
+            } else if before >= entry.counts_at_last_pass[0] + MISSING_PACKETS_MIN {
                 entry.is_dropped = true;
             }
         }
@@ -196,10 +204,10 @@ impl HostFirewall {
         let table = |family| {
             let mut table = Transaction::new(family, TABLE)
                 .recreate_table()
-                .add_set(NODES, &[Field::Address], Values::None)
+                .add_set(NODES, &[Field::Address], ValueType::None)
                 .add_elements(NODES, &elements(family, &self.nodes, address_element));
             for entry in self.counters.iter().filter(|entry| entry.family == family) {
-                let (point, mut rule) = entry.traffic.filter(family);
+                let (point, mut rule) = entry.traffic.matcher(family);
                 rule.push(counter());
                 for (position, priority) in POSITIONS {
                     let hook = Hook {
@@ -216,7 +224,7 @@ impl HostFirewall {
         let tables: Vec<_> = kernel::families().into_iter().map(table).collect();
         self.nftables.commit_all(tables).step("write nftables")?;
         for entry in &mut self.counters {
-            entry.last_passed = [0; 2];
+            entry.counts_at_last_pass = [0; 2];
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// Its number in a packet.
+    /// The protocol's number in an IP header.
     pub const fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
@@ -31,7 +31,7 @@ impl Protocol {
         }
     }
 
-    /// The protocol that has this number in a packet.
+    /// The protocol that has this number in an IP header.
     pub const fn from_number(number: u8) -> Option<Self> {
         match number {
             6 => Some(Self::Tcp),
@@ -49,7 +49,7 @@ pub struct Binding {
     pub address: Option<IpAddr>,
     /// TCP, UDP or SCTP.
     pub protocol: Protocol,
-    /// 1 to 65535 (`hostPort`).
+    /// The port number (`hostPort`), 1 to 65535.
     pub port: u16,
 }
 
@@ -119,29 +119,29 @@ pub fn is_port_taken(binding: Binding, family: IpFamily) -> bool {
 }
 
 fn try_reserve_port(binding: Binding, family: IpFamily) -> Result<Option<ReservedPort>, Errno> {
-    let (kind, protocol) = match binding.protocol {
+    let (socket_type, protocol) = match binding.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
         Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
         Protocol::Sctp => (SocketType::STREAM, ipproto::SCTP),
     };
     let socket = match rustix::net::socket_with(
         AddressFamily::from_raw(family.number().into()),
-        kind,
+        socket_type,
         SocketFlags::CLOEXEC,
         Some(protocol),
     ) {
         Err(Errno::PROTONOSUPPORT) if binding.protocol == Protocol::Sctp => return Ok(None),
         other => other?,
     };
-    if kind == SocketType::STREAM {
-        sockopt::set_socket_reuseaddr(&socket, true)?; // otherwise a server that has just exited would block the port
+    if socket_type == SocketType::STREAM {
+        sockopt::set_socket_reuseaddr(&socket, true)?; // ignores old connections in TIME_WAIT
     }
     if family == IpFamily::V6 {
         sockopt::set_ipv6_v6only(&socket, true)?; // the IPv4 port is reserved separately, if the pod needs it
     }
-    let address = binding.address.unwrap_or(family.address(0));
+    let address = binding.address.unwrap_or(family.unspecified());
     rustix::net::bind(&socket, &SocketAddr::new(address, binding.port))?;
-    if kind == SocketType::STREAM {
+    if socket_type == SocketType::STREAM {
         rustix::net::listen(&socket, 0)?;
     }
     Ok(Some(ReservedPort(socket)))

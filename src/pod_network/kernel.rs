@@ -9,7 +9,7 @@ use crate::address::{IpFamily, Ranges};
 use crate::device_names::DEVICE_PREFIX;
 use crate::error::{KernelError, OpenError, Step};
 
-/// This directory has a folder for each device of the calling thread's namespace, plus the folders `all` and `default`.
+/// This directory has a subdirectory for each device of the calling thread's namespace, plus `all` and `default`.
 const IPV6_CONF_DIR: &str = "/proc/sys/net/ipv6/conf";
 const CONNTRACK_MAX_FILE: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 /// The limit of tracked connections that Kagero sets. The default on a 512 MB machine is 4,096, which one busy pod can
@@ -49,9 +49,10 @@ pub fn families() -> Vec<IpFamily> {
 
 /// Restricts a pod's use of IPv6. `device` is the host's end of the pod's veth, and must not be up yet.
 ///
-/// The device gets no link-local address, and the host ignores the pod's router advertisements (CVE-2020-10749). If the pod
-/// has no IPv6 address, IPv6 is disabled on the device, because no firewall rule would cover its packets.
-pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError> {
+/// The device gets no link-local address, and the host ignores the pod's router advertisements (CVE-2020-10749). If the
+/// pod has no IPv6 address, IPv6 is disabled on the device, because no firewall rule would apply to the pod's IPv6
+/// packets.
+pub fn restrict_pod_ipv6(device: &str, has_ipv6: bool) -> Result<(), KernelError> {
     const NO_LINK_LOCAL_ADDRESS: &str = "1";
     let set = |name, value| fs::write(Path::new(IPV6_CONF_DIR).join(device).join(name), value);
     if has_ipv6 {
@@ -125,6 +126,7 @@ fn enable_sysctl(setting: &str) -> Result<(), Errno> {
     Ok(())
 }
 
+/// Whether the file of a kernel setting contains `value`.
 fn has_value(setting: &Path, value: &str) -> Result<bool, Errno> {
     Ok(fs::read_to_string(setting).map_err(errno)?.trim() == value)
 }

@@ -12,14 +12,19 @@ use crate::address::IpFamily;
 const LOCK_WAIT_SECONDS: &str = "5";
 /// The options that match packets from (`-i`) and to (`-o`) Kagero's devices.
 const DIRECTIONS: [&str; 2] = ["-i", "-o"];
+// The actions of `iptables-legacy` on a rule. `CHECK` fails if the rule does not exist.
+const CHECK: &str = "-C";
+const INSERT: &str = "-I";
+const DELETE: &str = "-D";
 
-/// Adds rules that accept packets from and to our devices. If that fails, logs what to do.
+/// Adds rules that accept packets from and to our devices. On failure, logs the command that the operator can run
+/// instead.
 pub fn add_accept_rules(family: IpFamily) {
     if !has_filter_table(family) {
         return;
     }
     for direction in DIRECTIONS {
-        let result = run(family, "-C", direction).or_else(|_| run(family, "-I", direction));
+        let result = run(family, CHECK, direction).or_else(|_| run(family, INSERT, direction));
         if let Err(reason) = result {
             let command = format!("{} -I FORWARD {direction} kg+ -j ACCEPT", program(family));
             tracing::warn!(
@@ -36,7 +41,7 @@ pub fn remove_accept_rules(family: IpFamily) {
         return;
     }
     for direction in DIRECTIONS {
-        while run(family, "-D", direction).is_ok() {}
+        while run(family, DELETE, direction).is_ok() {}
     }
 }
 
@@ -61,6 +66,7 @@ fn program(family: IpFamily) -> String {
     format!("{}tables-legacy", program_prefix(family))
 }
 
+/// Runs `iptables-legacy` to apply `action` to the accept rule of one direction. `kg+` matches all of Kagero's devices.
 fn run(family: IpFamily, action: &str, direction: &str) -> Result<(), String> {
     let program = program(family);
     let comment = ["-m", "comment", "--comment", "kagero pods"];

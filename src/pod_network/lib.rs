@@ -8,7 +8,7 @@
 //! | `address`, `slots`, `device_names` | address ranges and allocation, endpoint selection, names of devices; no I/O |
 //! | `netlink` | attributes, requests, nftables' transactions |
 //! | `links`, `conntrack`, `namespace`, `kernel` | devices and routes, tracked connections, network namespaces, settings of the kernel |
-//! | `host_port`, `firewall` | a node's nftables table |
+//! | `host_port`, `firewall` | reserving host ports; a node's nftables table for NAT and host ports |
 //! | `legacy_iptables` | rules of `iptables-legacy`, which netlink cannot change |
 //! | `wiring` | one pod's veth, addresses and routes |
 //! | `network` | [`PodNetwork`]: the pods of one node |
@@ -66,9 +66,9 @@ pub use error::{AttachError, KernelError, OpenError, PublishError};
 pub use host_firewall::HostFirewall;
 pub use host_port::{Binding, HostPort, Protocol, is_port_taken};
 pub use network::PodNetwork;
-pub use node_routes::{NodeRoutes, PeerRanges, RouteOptions, Way};
+pub use node_routes::{NodeRoutes, PeerRanges, RouteOptions, Transport};
 pub use overlay::Overlay;
-pub use policies::{Allowed, Peers, PodPolicy, Policies, Ports};
+pub use policies::{AllowRule, Peers, PodPolicy, Policies, PortRange};
 pub use services::{Backends, Services};
 pub use slots::Endpoint;
 pub use wireguard::{PublicKey, WireGuardKey};

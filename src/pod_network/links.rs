@@ -1,4 +1,4 @@
-//! Links, addresses and routes of one network namespace, by netlink (linux/rtnetlink.h, if_link.h, veth.h).
+//! Manages the links (devices), addresses and routes of a network namespace by netlink (linux/rtnetlink.h, if_link.h).
 //!
 //! All operations are idempotent: an existing object is overwritten or left as it is. The exception is
 //! [`Links::create_veth`], which fails if the name exists.
@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, octets, read_address};
 use crate::netlink::{
-    Attributes, Family, Message, NetlinkError, Socket, body_and_attributes, flags,
+    Attributes, Message, NetlinkError, NetlinkFamily, Socket, body_and_attributes, flags,
 };
 
 /// Kinds of messages.
@@ -69,9 +69,9 @@ mod attribute {
     pub const TUNNEL: u16 = 22;
     /// Within [`TUNNEL`]: the id in the tunnel's header, and the remote machine's address.
     pub const TUNNEL_ID: u16 = 1;
-    pub const TUNNEL_END: u16 = 2;
+    pub const TUNNEL_REMOTE: u16 = 2;
     /// Within [`TUNNEL`]: this machine's address, and whether packets have a checksum.
-    pub const TUNNEL_START: u16 = 3;
+    pub const TUNNEL_LOCAL: u16 = 3;
     pub const TUNNEL_FLAGS: u16 = 6;
 }
 
@@ -133,9 +133,9 @@ pub struct Route {
     /// The preferred source address.
     pub source: Option<IpAddr>,
     /// For a tunnel, the remote machine's address.
-    pub tunnel_end: Option<IpAddr>,
+    pub tunnel_remote: Option<IpAddr>,
     /// For a tunnel, this machine's address. `None` lets the kernel choose.
-    pub tunnel_start: Option<IpAddr>,
+    pub tunnel_local: Option<IpAddr>,
 }
 
 impl Route {
@@ -146,8 +146,8 @@ impl Route {
             device,
             gateway: None,
             source: None,
-            tunnel_end: None,
-            tunnel_start: None,
+            tunnel_remote: None,
+            tunnel_local: None,
         }
     }
 }
@@ -159,7 +159,7 @@ pub struct Links(Socket);
 impl Links {
     /// Opens a netlink socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Errno> {
-        Socket::open(Family::Route).map(Self)
+        Socket::open(NetlinkFamily::Route).map(Self)
     }
 
     /// All devices.
@@ -191,12 +191,12 @@ impl Links {
         }
     }
 
-    /// All routes of a family in the main table that lead to a device.
+    /// Lists the unicast routes of a family in the main table.
     pub fn routes(&mut self, family: IpFamily) -> Result<Vec<Route>, Errno> {
         let request = Message::new(
             kind::GET_ROUTE,
             flags::DUMP,
-            &route_body(Range::all(family), 0),
+            &route_body(Range::whole_family(family), 0),
             &Attributes::new(),
         );
         Ok(self
@@ -218,20 +218,20 @@ impl Links {
 
     /// Creates both ends of a veth, without bringing them up. Fails with `EEXIST` if one of the names is taken.
     pub fn create_veth(&mut self, veth: &Veth) -> Result<(), NetlinkError> {
-        let end = |name, address: &LinkAddress| {
+        let end_attributes = |name, address: &LinkAddress| {
             let name_attribute = Attributes::new()
                 .text(link::NAME, name)
                 .bytes(link::ADDRESS, address);
             name_attribute.number(link::MTU, veth.mtu)
         };
-        let peer = end(veth.peer_name, &veth.peer_address);
+        let peer = end_attributes(veth.peer_name, &veth.peer_address);
         let peer = peer.number(link::NAMESPACE, veth.peer_namespace.as_raw_fd() as u32);
         let peer = [&link_body(0, 0, 0)[..], peer.as_bytes()].concat();
         let data = Attributes::new().bytes(link::VETH_PEER, &peer);
         let info = Attributes::new()
             .text(link::INFO_KIND, "veth")
             .nested(link::INFO_DATA, &data);
-        let attributes = end(veth.name, &veth.address).nested(link::INFO, &info);
+        let attributes = end_attributes(veth.name, &veth.address).nested(link::INFO, &info);
         let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
         self.0.perform(&[Message::new(
             kind::NEW_LINK,
@@ -241,8 +241,9 @@ impl Links {
         )])
     }
 
-    /// Brings a device up, sets its alias and changes settings of `net.ipv4.conf.DEVICE`.
-    pub fn set_up(
+    /// Brings a device up and sets its alias. `settings` are pairs of an IPv4 setting, such as [`RP_FILTER`], and its
+    /// value.
+    pub fn bring_up(
         &mut self,
         device: u32,
         alias: Option<&str>,
@@ -272,7 +273,7 @@ impl Links {
         )])
     }
 
-    /// Removes a device, with its other end and its routes. Succeeds if it does not exist.
+    /// Removes a device and its routes, and for a veth also the other end. Succeeds if the device does not exist.
     pub fn remove(&mut self, name: &str) -> Result<(), NetlinkError> {
         let name_attribute = Attributes::new().text(link::NAME, name);
         let removed = self.0.perform(&[Message::new(
@@ -344,7 +345,7 @@ impl Links {
         link: LinkAddress,
     ) -> Result<(), NetlinkError> {
         const PERMANENT: u16 = 0x80;
-        let mut body = [0; 12];
+        let mut body = [0; 12]; // `struct ndmsg`: family, device index, state
         body[0] = IpFamily::of(address).number();
         body[4..8].copy_from_slice(&device.to_ne_bytes());
         body[8..10].copy_from_slice(&PERMANENT.to_ne_bytes());
@@ -458,28 +459,28 @@ fn route_message(kind: u16, flags: u16, route: &Route) -> Message {
     if let Some(source) = route.source {
         attributes = attributes.bytes(attribute::SOURCE, &octets(source));
     }
-    if let Some(end) = route.tunnel_end {
-        attributes = with_tunnel(attributes, route.tunnel_start, end);
+    if let Some(remote) = route.tunnel_remote {
+        attributes = with_tunnel(attributes, route.tunnel_local, remote);
     }
     let body = route_body(route.destination, scope);
     Message::new(kind, flags, &body, &attributes)
 }
 
-fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attributes {
+fn with_tunnel(route: Attributes, local: Option<IpAddr>, remote: IpAddr) -> Attributes {
     const IN_IPV4: u16 = 2;
     const IN_IPV6: u16 = 4;
     const CHECKSUM: u16 = 1;
     let mut tunnel = Attributes::new()
         .bytes(attribute::TUNNEL_ID, &VXLAN_ID.to_be_bytes())
-        .bytes(attribute::TUNNEL_END, &octets(end));
-    if let Some(start) = start {
-        tunnel = tunnel.bytes(attribute::TUNNEL_START, &octets(start));
+        .bytes(attribute::TUNNEL_REMOTE, &octets(remote));
+    if let Some(local) = local {
+        tunnel = tunnel.bytes(attribute::TUNNEL_LOCAL, &octets(local));
     }
-    if end.is_ipv6() {
+    if remote.is_ipv6() {
         // IPv6 requires a UDP checksum. The other machine would drop packets that have none.
         tunnel = tunnel.bytes(attribute::TUNNEL_FLAGS, &CHECKSUM.to_be_bytes());
     }
-    let kind = if end.is_ipv6() { IN_IPV6 } else { IN_IPV4 };
+    let kind = if remote.is_ipv6() { IN_IPV6 } else { IN_IPV4 };
     route
         .bytes(attribute::TUNNEL_KIND, &kind.to_ne_bytes())
         .nested(attribute::TUNNEL, &tunnel)
@@ -488,7 +489,7 @@ fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attribu
 fn unreachable_message(kind: u16, flags: u16, range: Range) -> Message {
     const UNREACHABLE: u8 = 7;
     let mut body = route_body(range, 0);
-    body[7] = UNREACHABLE;
+    body[7] = UNREACHABLE; // the route's type
     let attributes = Attributes::new().bytes(attribute::DESTINATION, &octets(range.first()));
     Message::new(kind, flags, &body, &attributes)
 }
@@ -505,7 +506,7 @@ fn ignore_errno(result: Result<(), NetlinkError>, ignored: Errno) -> Result<(), 
 
 const LINK_BODY_BYTES: usize = 16;
 
-/// `struct ifinfomsg`: the device's index, its new flags, and the mask of flags to change.
+/// Builds a `struct ifinfomsg`: the device's index (or 0 for none), its new flags, and the mask of flags to change.
 fn link_body(device: u32, flags: u32, changed: u32) -> [u8; LINK_BODY_BYTES] {
     let mut body = [0; LINK_BODY_BYTES];
     body[4..8].copy_from_slice(&device.to_ne_bytes());
@@ -532,7 +533,7 @@ const UNICAST: u8 = 1;
 fn read_route(family: IpFamily, response: &[u8]) -> Option<Route> {
     /// The flag of cached routes, in which the kernel keeps data such as the path MTU to one address.
     const CACHED: u32 = 0x200;
-    let (body, attributes) = body_and_attributes(response, ROUTE_BODY_BYTES);
+    let (body, attributes) = body_and_attributes(response, ROUTE_BODY_BYTES); // see `route_body`
     let flags = u32::from_ne_bytes(body.get(8..)?.try_into().ok()?);
     // Check the family, because a kernel that does not support it returns the routes of all other families.
     let is_main_unicast = body[0] == family.number()
@@ -540,20 +541,20 @@ fn read_route(family: IpFamily, response: &[u8]) -> Option<Route> {
         && body[7] == UNICAST
         && flags & CACHED == 0;
     let address = |bytes: Option<&[u8]>| read_address(bytes?);
-    let first = address(attributes.get(attribute::DESTINATION)).unwrap_or(family.address(0));
+    let first = address(attributes.get(attribute::DESTINATION)).unwrap_or(family.unspecified());
     let tunnel = attributes.inner(attribute::TUNNEL);
     is_main_unicast.then_some(Route {
         destination: Range::new(first, body[1])?,
         device: attributes.number(attribute::DEVICE)?,
         gateway: address(attributes.get(attribute::GATEWAY)),
         source: address(attributes.get(attribute::SOURCE)),
-        tunnel_end: address(tunnel.get(attribute::TUNNEL_END)),
-        tunnel_start: address(tunnel.get(attribute::TUNNEL_START))
-            .filter(|start| !start.is_unspecified()),
+        tunnel_remote: address(tunnel.get(attribute::TUNNEL_REMOTE)),
+        tunnel_local: address(tunnel.get(attribute::TUNNEL_LOCAL))
+            .filter(|local| !local.is_unspecified()),
     })
 }
 
-/// `struct rtmsg`: a route of the main table.
+/// Builds a `struct rtmsg`: family, prefix, two unused bytes, table, protocol, scope, type, and four bytes of flags.
 fn route_body(destination: Range, scope: u8) -> [u8; ROUTE_BODY_BYTES] {
     const PROTOCOL_STATIC: u8 = 4;
     [
@@ -572,11 +573,11 @@ fn route_body(destination: Range, scope: u8) -> [u8; ROUTE_BODY_BYTES] {
     ]
 }
 
-/// `struct ifaddrmsg` and the address.
+/// Builds a message that consists of a `struct ifaddrmsg` and the address.
 fn address_message(kind: u16, flags: u16, device: u32, address: IpAddr) -> Message {
     const NO_DUPLICATE_DETECTION: u32 = 0x2;
     const NO_ROUTE: u32 = 0x200;
-    let host = Range::one(address);
+    let host = Range::single(address);
     let mut body = [host.family().number(), host.prefix(), 0, 0, 0, 0, 0, 0];
     body[4..].copy_from_slice(&device.to_ne_bytes());
     let mut attributes = Attributes::new()

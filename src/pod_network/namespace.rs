@@ -28,7 +28,7 @@ impl Namespace {
         &self.0
     }
 
-    /// Whether both are the same namespace.
+    /// Whether `other` refers to the same namespace.
     pub fn is_same_as(&self, other: &Self) -> io::Result<bool> {
         let (own, other) = (self.0.metadata()?, other.0.metadata()?);
         Ok((own.dev(), own.ino()) == (other.dev(), other.ino()))

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use rustix::io::Errno;
 
-use crate::address::{FreeAddresses, IpFamily, Ranges, gateway, node_prefixes};
+use crate::address::{FreeAddresses, IpFamily, Ranges, gateway, node_prefix_limits};
 use crate::conntrack::Conntrack;
 use crate::device_names::{VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::error::{
@@ -32,7 +32,7 @@ use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, polici
 ///
 /// A pod has an address in each of the node's ranges. Functions that take or return one address use the first range.
 ///
-/// Invariants: every address is either free or exactly one pod's; every host port of a living pod is held by a socket.
+/// Invariants: every address is free or belongs to exactly one pod; a socket reserves every host port of a living pod.
 #[derive(Debug)]
 pub struct PodNetwork {
     wiring: Wiring,
@@ -47,12 +47,12 @@ struct State {
     links: Links,
     firewall: Firewall,
     conntrack: Conntrack,
-    free: FreeAddresses,
+    free_addresses: FreeAddresses,
     /// Each pod's address by its id.
     pods: BTreeMap<String, IpAddr>,
     /// The addresses of the pods that may access the cloud's metadata service.
-    cloud: BTreeSet<IpAddr>,
-    /// Host ports with the sockets that hold them.
+    metadata_clients: BTreeSet<IpAddr>,
+    /// The forwarded host ports, each with the socket that reserves it.
     forwardings: BTreeMap<Forwarding, Option<ReservedPort>>,
     /// The nftables generation (a change counter) at which the node's table was last found complete.
     generation: u32,
@@ -68,7 +68,7 @@ impl PodNetwork {
             return Err(OpenError::Name(node.to_owned()));
         }
         for range in ranges.all() {
-            let (shortest, longest) = node_prefixes(range.family());
+            let (shortest, longest) = node_prefix_limits(range.family());
             if !(shortest..=longest).contains(&range.prefix()) {
                 return Err(OpenError::Range(range));
             }
@@ -98,15 +98,15 @@ impl PodNetwork {
 
         let mut firewall = Firewall::open(node, ranges).step("open nftables")?;
         let mut forwardings = firewall.forwardings().step("read nftables")?;
-        let all: Vec<_> = addresses
+        let all_addresses: Vec<_> = addresses
             .iter()
             .flat_map(|pod| ranges.addresses(*pod))
             .collect();
-        forwardings.retain(|forwarding| all.contains(&forwarding.address));
-        let mut cloud = firewall.metadata_clients().step("read nftables")?;
-        cloud.retain(|pod| addresses.contains(pod));
+        forwardings.retain(|forwarding| all_addresses.contains(&forwarding.address));
+        let mut metadata_clients = firewall.metadata_clients().step("read nftables")?;
+        metadata_clients.retain(|pod| addresses.contains(pod));
         firewall
-            .load((&addresses, &cloud), &forwardings)
+            .load(&addresses, &metadata_clients, &forwardings)
             .step("write nftables")?;
         firewall
             .add_accept_rules()
@@ -120,9 +120,9 @@ impl PodNetwork {
             links,
             firewall,
             conntrack: Conntrack::open().step("open connection tracking")?,
-            free: FreeAddresses::new(ranges.for_pods(), &addresses),
+            free_addresses: FreeAddresses::new(ranges.pod_range(), &addresses),
             pods,
-            cloud: cloud.into_iter().collect(),
+            metadata_clients: metadata_clients.into_iter().collect(),
             forwardings: forwardings.into_iter().map(reserve_again).collect(),
             generation,
         };
@@ -211,15 +211,15 @@ impl PodNetwork {
         pod: &str,
         fixed: Option<IpAddr>,
     ) -> Result<IpAddr, AttachError> {
-        let range = self.ranges().for_pods();
+        let range = self.ranges().pod_range();
         let mut occupied = Vec::new();
         let address = loop {
             let address = match fixed {
-                Some(address) if state.free.take_specific(address) => address,
+                Some(address) if state.free_addresses.take_specific(address) => address,
                 Some(address) => {
                     break Err(AttachError::NotFree { address, range });
                 }
-                None => match state.free.take() {
+                None => match state.free_addresses.take() {
                     Some(address) => address,
                     None => break Err(AttachError::Full(range)),
                 },
@@ -238,7 +238,7 @@ impl PodNetwork {
             }
         };
         for address in occupied {
-            state.free.release(address);
+            state.free_addresses.release(address);
         }
         let address = address?;
         // Another cluster's node with the same range may have removed the gateway address.
@@ -263,16 +263,17 @@ impl PodNetwork {
     pub fn set_metadata_access(&self, pod: &str, is_allowed: bool) -> Result<(), KernelError> {
         let mut state = self.state();
         let address = state.pods.get(pod).copied();
-        let Some(address) = address.filter(|ip| state.cloud.contains(ip) != is_allowed) else {
+        let Some(address) = address.filter(|ip| state.metadata_clients.contains(ip) != is_allowed)
+        else {
             return Ok(());
         };
         state.load_if_missing()?;
         let changed = state.firewall.set_metadata_access(address, is_allowed);
         changed.step("write nftables")?;
         if is_allowed {
-            state.cloud.insert(address);
+            state.metadata_clients.insert(address);
         } else {
-            state.cloud.remove(&address);
+            state.metadata_clients.remove(&address);
         }
         Ok(())
     }
@@ -285,7 +286,7 @@ impl PodNetwork {
             .get(pod)
             .ok_or_else(|| PublishError::NotAttached(pod.to_owned()))?;
         state.load_if_missing()?;
-        let wanted = forwardings(ports, &self.addresses(address))?;
+        let wanted = to_forwardings(ports, &self.addresses(address))?;
         let previous: Vec<_> = state.forwardings_of(address);
         let removed: Vec<_> = previous
             .iter()
@@ -299,15 +300,16 @@ impl PodNetwork {
             .collect();
 
         // If only the pod's side of a port changes, the host port is already reserved.
-        let is_held = |new: &Forwarding| removed.iter().any(|old| old.host_key() == new.host_key());
-        let mut held = BTreeMap::new();
+        let is_reserved =
+            |new: &Forwarding| removed.iter().any(|old| old.host_key() == new.host_key());
+        let mut reservations = BTreeMap::new();
         for forwarding in &added {
-            let socket = if is_held(forwarding) {
+            let socket = if is_reserved(forwarding) {
                 None
             } else {
                 self.reserve_port(forwarding.host_key())?
             };
-            held.insert(*forwarding, socket);
+            reservations.insert(*forwarding, socket);
         }
         state
             .firewall
@@ -316,12 +318,14 @@ impl PodNetwork {
         for old in &removed {
             let socket = state.forwardings.remove(old).flatten();
             let key = old.host_key();
-            let successor = held.iter_mut().find(|(new, _)| new.host_key() == key);
+            let successor = reservations
+                .iter_mut()
+                .find(|(new, _)| new.host_key() == key);
             if let Some((_, slot)) = successor {
                 *slot = socket;
             }
         }
-        state.forwardings.append(&mut held);
+        state.forwardings.append(&mut reservations);
         state.delete_flows(&removed)?;
         Ok(())
     }
@@ -331,13 +335,13 @@ impl PodNetwork {
         &self,
         (binding, family): (Binding, IpFamily),
     ) -> Result<Option<ReservedPort>, PublishError> {
-        let held = self
+        let result = self
             .wiring
             .host
             .run_inside(|| reserve_port(binding, family))
             .map_err(errno)
-            .and_then(|held| held);
-        held.map_err(|reason| match reason {
+            .and_then(|result| result);
+        result.map_err(|reason| match reason {
             Errno::ADDRINUSE => PublishError::PortInUse(binding),
             Errno::ADDRNOTAVAIL => PublishError::NoSuchAddress(binding),
             reason => KernelError {
@@ -394,22 +398,18 @@ impl PodNetwork {
             .values()
             .map(|pod| device_name(state.ranges, *pod))
             .collect();
-        state
-            .links
-            .remove_all(&devices)
-            .step("remove the pods' devices")?;
+        let removed = state.links.remove_all(&devices);
+        removed.step("remove the pods' devices")?;
         // A node of another cluster may have the same range on this machine.
         let links = state.links.list().step("list devices")?;
         let is_in_range = |link: &Link| address_of_device(self.ranges(), &link.name).is_some();
         if !links.iter().any(is_in_range) {
             for range in self.ranges().all() {
-                node_routes::remove_plain(&mut state.links, gateway(range))?;
+                node_routes::remove_plain_routes(&mut state.links, gateway(range))?;
                 let removed = state.links.remove_address(LOOPBACK_INDEX, gateway(range));
                 removed.step("give the gateway's address back")?;
-                state
-                    .links
-                    .remove_unreachable_route(range)
-                    .step("remove the range's route")?;
+                let removed = state.links.remove_unreachable_route(range);
+                removed.step("remove the range's route")?;
             }
         }
         state.firewall.remove().step("write nftables")?;
@@ -419,10 +419,8 @@ impl PodNetwork {
         }
         // The kernel removes the route to Services by itself: for IPv4 together with the address, for IPv6 with the device.
         for device in [VXLAN_DEVICE, WIREGUARD_DEVICE, services::DEVICE] {
-            state
-                .links
-                .remove(device)
-                .step("remove a device that all nodes share")?;
+            let removed = state.links.remove(device);
+            removed.step("remove a device that all nodes share")?;
         }
         for family in kernel::families() {
             for table in [
@@ -432,10 +430,8 @@ impl PodNetwork {
                 policies::TABLE,
                 host_firewall::TABLE,
             ] {
-                state
-                    .firewall
-                    .remove_table(family, table)
-                    .step("write nftables")?;
+                let removed = state.firewall.remove_table(family, table);
+                removed.step("write nftables")?;
             }
             let removed = self
                 .wiring
@@ -467,9 +463,9 @@ impl State {
         }
         let pods: Vec<_> = self.pods.values().copied().collect();
         let forwardings: Vec<_> = self.forwardings.keys().copied().collect();
-        let cloud: Vec<_> = self.cloud.iter().copied().collect();
+        let metadata_clients: Vec<_> = self.metadata_clients.iter().copied().collect();
         self.firewall
-            .load((&pods, &cloud), &forwardings)
+            .load(&pods, &metadata_clients, &forwardings)
             .step("write nftables")?;
         Ok(true)
     }
@@ -499,17 +495,17 @@ impl State {
             .remove_pods(&addresses, &forwardings)
             .step("write nftables")?;
         for address in &addresses {
-            if self.cloud.contains(address) {
+            if self.metadata_clients.contains(address) {
                 let changed = self.firewall.set_metadata_access(*address, false);
                 changed.step("write nftables")?;
-                self.cloud.remove(address);
+                self.metadata_clients.remove(address);
             }
         }
         self.forwardings
             .retain(|forwarding, _| !forwardings.contains(forwarding));
         self.pods.retain(|pod, _| !pods.contains(pod));
         for address in addresses {
-            self.free.release(address);
+            self.free_addresses.release(address);
         }
         // Otherwise the next pod with this address would receive packets from old clients of a UDP host port.
         self.delete_flows(&forwardings)
@@ -518,10 +514,10 @@ impl State {
     /// Deletes the tracked UDP flows of removed host ports. TCP is skipped, because scanning all connections takes the kernel
     /// about 10 ms, and a TCP client notices by itself that its server is gone.
     fn delete_flows(&mut self, removed: &[Forwarding]) -> Result<(), KernelError> {
-        let by_udp = removed
+        let udp_ports = removed
             .iter()
             .filter(|entry| entry.binding.protocol == Protocol::Udp);
-        let addresses: BTreeSet<_> = by_udp.map(|entry| entry.address).collect();
+        let addresses: BTreeSet<_> = udp_ports.map(|entry| entry.address).collect();
         for address in addresses {
             self.conntrack
                 .delete_udp_flows_to(address)
@@ -532,18 +528,17 @@ impl State {
 
     /// Undoes the steps of a failed `attach`. Logs a warning if undoing a step fails too.
     fn clean_up(&mut self, address: IpAddr) {
-        let device = self
-            .links
-            .remove(&device_name(self.ranges, address))
-            .step("remove the pod's device");
-        let element = self
-            .firewall
-            .remove_pods(&[address], &[])
-            .step("write nftables");
-        for error in [device, element].into_iter().filter_map(Result::err) {
+        let device = device_name(self.ranges, address);
+        let results = [
+            self.links.remove(&device).step("remove the pod's device"),
+            self.firewall
+                .remove_pods(&[address], &[])
+                .step("write nftables"),
+        ];
+        for error in results.into_iter().filter_map(Result::err) {
             tracing::warn!(%address, %error, "cannot clean up after a failed attempt to connect a pod");
         }
-        self.free.release(address);
+        self.free_addresses.release(address);
     }
 
     fn forwardings_of(&self, address: IpAddr) -> Vec<Forwarding> {
@@ -557,7 +552,10 @@ impl State {
 
 /// Pairs each host port with the pod's address of the same IP family. A host port without an address is paired with all
 /// of the pod's addresses. `0.0.0.0` and `::` stand for all host addresses of one family.
-fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding>, PublishError> {
+fn to_forwardings(
+    ports: &[HostPort],
+    pod: &[IpAddr],
+) -> Result<BTreeSet<Forwarding>, PublishError> {
     let mut all = BTreeSet::new();
     for &HostPort { host, pod_port } in ports {
         let in_family = |own: &&IpAddr| {
@@ -586,11 +584,11 @@ fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding
 /// Reserves a host port again after a restart. If another program took it meanwhile, the pod still keeps the port.
 fn reserve_again(forwarding: Forwarding) -> (Forwarding, Option<ReservedPort>) {
     let (binding, family) = forwarding.host_key();
-    let held = reserve_port(binding, family);
-    if let Err(error) = &held {
+    let result = reserve_port(binding, family);
+    if let Err(error) = &result {
         tracing::warn!(port = %binding, %error, "a pod's host port is also used by a program of the host, which gets no packets");
     }
-    (forwarding, held.ok().flatten())
+    (forwarding, result.ok().flatten())
 }
 
 fn is_valid_name(text: &str, bytes_max: usize) -> bool {

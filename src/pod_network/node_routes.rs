@@ -1,5 +1,5 @@
-//! [`NodeRoutes`]: the routes to the pods of other machines. A route goes through the overlay (VXLAN), through WireGuard,
-//! or through no tunnel at all (a "plain" route).
+//! [`NodeRoutes`]: the routes to the pods of other machines. A route goes through the overlay (VXLAN), through
+//! WireGuard, or through no tunnel at all (a "plain" route, for `--pod-network direct`).
 //!
 //! ```nft
 //! table ip kagero_routes {
@@ -20,30 +20,30 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use rustix::io::Errno;
 
-use crate::address::{IpFamily, Range, Ranges, bits};
+use crate::address::{IpFamily, Range, Ranges, to_bits};
 use crate::device_names::{DEVICE_PREFIX, VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::error::{KernelError, Step};
 use crate::firewall::{address_element, elements};
 use crate::host_port::Protocol;
 use crate::links::{Links, Route};
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, compare_range, differs, equal, keep_source,
-    limit_segments, lookup, masked, meta, verdict,
+    Expression, Meta, Part, Register, Verdict, clamp_mss, compare_range, differs, equal,
+    keep_source, lookup, masked, meta, verdict,
 };
-use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
+use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
 use crate::overlay::Overlay;
 use crate::wireguard::{self, KeyedPeers, PublicKey, WireGuard, WireGuardKey};
 
 /// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_routes";
-/// The chain that is written last.
+/// The chain that keeps source addresses on plain routes. It is written last, so it shows that the table is loaded.
 const LAST_CHAIN: &str = "keep";
 const R0: Register = Register(0);
 
 /// How packets travel to another machine's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    /// In UDP, not encrypted (VXLAN).
+pub enum Transport {
+    /// Wrapped in UDP packets (VXLAN), without encryption.
     Overlay,
     /// Without a tunnel. The other machine must share a network with this machine, and have an address in the pods' family.
     Direct,
@@ -52,7 +52,7 @@ pub enum Way {
 }
 
 /// The pod ranges of the other machines, each with the machine's address and the way to reach it.
-pub type PeerRanges = BTreeMap<Range, (IpAddr, Way)>;
+pub type PeerRanges = BTreeMap<Range, (IpAddr, Transport)>;
 
 /// This machine's tunnel settings.
 #[derive(Clone, Debug)]
@@ -89,7 +89,8 @@ pub struct NodeRoutes {
 }
 
 impl NodeRoutes {
-    /// Changes nothing yet. `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork).
+    /// Opens netlink, and changes nothing yet. `gateways` and `mtu` are those of the machine's
+    /// [`PodNetwork`](crate::PodNetwork).
     pub fn open(gateways: &[IpAddr], mtu: u32, options: RouteOptions) -> Result<Self, KernelError> {
         Ok(Self {
             links: Links::open().step("open netlink")?,
@@ -110,8 +111,8 @@ impl NodeRoutes {
         self.peers = wanted.clone();
         let gateways = &self.gateways;
         self.peers
-            .retain(|range, _| range.family().find(gateways).is_some());
-        self.load()?;
+            .retain(|range, _| range.family().first_in(gateways).is_some());
+        self.load_rules()?;
         self.sync_wireguard()?;
         self.write_routes()?;
         self.sync_overlay()
@@ -119,11 +120,15 @@ impl NodeRoutes {
 
     /// Why the pods of some peers cannot be reached, and what to do about it.
     pub fn problem(&self) -> Option<String> {
-        let lacks_key = |way: Way| match way {
-            Way::WireGuard(key) => key.is_none() || self.options.key.is_none(),
-            Way::Overlay | Way::Direct => false,
+        let lacks_key = |transport: Transport| match transport {
+            Transport::WireGuard(key) => key.is_none() || self.options.key.is_none(),
+            Transport::Overlay | Transport::Direct => false,
         };
-        if let Some((address, _)) = self.peers.values().find(|(_, way)| lacks_key(*way)) {
+        if let Some((address, _)) = self
+            .peers
+            .values()
+            .find(|(_, transport)| lacks_key(*transport))
+        {
             let which = if self.options.key.is_none() {
                 "this"
             } else {
@@ -144,7 +149,7 @@ impl NodeRoutes {
         if self.needs_table() {
             let is_loaded = self.nftables.has_chain(family, TABLE, LAST_CHAIN);
             if !is_loaded.step("read nftables")? {
-                self.load()?;
+                self.load_rules()?;
             }
         }
         if let Some(device) = self.wireguard.as_ref().map(|wireguard| wireguard.device) {
@@ -160,16 +165,20 @@ impl NodeRoutes {
         self.overlay.as_mut().map_or(Ok(()), Overlay::repair)
     }
 
+    /// Whether any rules are needed. The overlay alone needs none, because it has its own table.
     fn needs_table(&self) -> bool {
-        let has_other_ways = self.peers.values().any(|(_, way)| *way != Way::Overlay);
-        has_other_ways || self.options.always_encrypted.is_some()
+        let has_non_overlay_peers = self
+            .peers
+            .values()
+            .any(|(_, transport)| *transport != Transport::Overlay);
+        has_non_overlay_peers || self.options.always_encrypted.is_some()
     }
 
     fn sync_overlay(&mut self) -> Result<(), KernelError> {
         let peers = self
             .peers
             .iter()
-            .filter(|(_, (_, way))| *way == Way::Overlay);
+            .filter(|(_, (_, transport))| *transport == Transport::Overlay);
         let peers: BTreeMap<_, _> = peers
             .map(|(range, (address, _))| (*range, *address))
             .collect();
@@ -201,8 +210,8 @@ impl NodeRoutes {
 
     fn sync_wireguard(&mut self) -> Result<(), KernelError> {
         let mut peers = KeyedPeers::new();
-        for (range, (address, way)) in &self.peers {
-            if let Way::WireGuard(Some(key)) = way {
+        for (range, (address, transport)) in &self.peers {
+            if let Transport::WireGuard(Some(key)) = transport {
                 peers
                     .entry(*key)
                     .or_insert((*address, Vec::new()))
@@ -217,6 +226,7 @@ impl NodeRoutes {
         };
         if self.wireguard.is_none() {
             let found = self.links.find(WIREGUARD_DEVICE).step("find a device")?;
+            // The device gets its alias when it is first brought up.
             let was_used = found.is_some_and(|link| link.alias.is_some());
             if !peers.is_empty() || was_used {
                 let port = self.options.wireguard_port;
@@ -235,9 +245,10 @@ impl NodeRoutes {
             .routes_in_families_of(&self.gateways)
             .step("list routes")?;
         let wanted = self.wanted_routes(&existing);
-        let tunnel = self.wireguard.as_ref().map(|wireguard| wireguard.device);
-        let is_ours =
-            |route: &&Route| is_plain(route, &self.gateways) || Some(route.device) == tunnel;
+        let wireguard_device = self.wireguard.as_ref().map(|wireguard| wireguard.device);
+        let is_ours = |route: &&Route| {
+            is_plain(route, &self.gateways) || Some(route.device) == wireguard_device
+        };
         let our_routes: BTreeMap<_, _> = existing
             .iter()
             .filter(is_ours)
@@ -277,12 +288,12 @@ impl NodeRoutes {
             .collect();
         self.unreachable_peers.clear();
         let mut wanted = BTreeMap::new();
-        for (range, (address, way)) in &self.peers {
-            let route = match (way, &self.wireguard) {
-                (Way::WireGuard(Some(_)), Some(wireguard)) => {
+        for (range, (address, transport)) in &self.peers {
+            let route = match (transport, &self.wireguard) {
+                (Transport::WireGuard(Some(_)), Some(wireguard)) => {
                     Route::direct(*range, wireguard.device)
                 }
-                (Way::Direct, _) => {
+                (Transport::Direct, _) => {
                     let peer_networks = networks
                         .iter()
                         .filter(|route| route.destination.contains(*address));
@@ -302,7 +313,7 @@ impl NodeRoutes {
             wanted.insert(
                 *range,
                 Route {
-                    source: range.family().find(&self.gateways),
+                    source: range.family().first_in(&self.gateways),
                     ..route
                 },
             );
@@ -310,7 +321,7 @@ impl NodeRoutes {
         wanted
     }
 
-    fn load(&mut self) -> Result<(), KernelError> {
+    fn load_rules(&mut self) -> Result<(), KernelError> {
         let tables: Vec<_> = self
             .gateways
             .iter()
@@ -319,6 +330,7 @@ impl NodeRoutes {
         self.nftables.commit_all(tables).step("write nftables")
     }
 
+    /// Builds the table for the gateway's IP family, or deletes that table if it is not needed.
     fn table(&self, gateway: IpAddr) -> Transaction {
         let family = IpFamily::of(gateway);
         let table = Transaction::new(family, TABLE);
@@ -339,9 +351,9 @@ impl NodeRoutes {
         }
         // Group the ranges by (is a plain route, prefix length). Each group becomes one nftables set.
         let mut sets: BTreeMap<(bool, u8), Vec<Range>> = BTreeMap::new();
-        for (range, (_, way)) in &self.peers {
-            if *way != Way::Overlay && range.family() == family {
-                sets.entry((*way == Way::Direct, range.prefix()))
+        for (range, (_, transport)) in &self.peers {
+            if *transport != Transport::Overlay && range.family() == family {
+                sets.entry((*transport == Transport::Direct, range.prefix()))
                     .or_default()
                     .push(*range);
             }
@@ -353,28 +365,37 @@ impl NodeRoutes {
                 if is_direct { "direct" } else { "encrypted" }
             );
             let first_addresses: Vec<_> = ranges.iter().map(|range| range.first()).collect();
-            table = table.add_set(&name, &[Field::Address], Values::None);
+            table = table.add_set(&name, &[Field::Address], ValueType::None);
             table = table.add_elements(&name, &elements(family, &first_addresses, address_element));
-            let is_in = |part| is_in_set(part, ranges[0].mask(), &name);
+            let matches_set = |part| is_in_set(part, ranges[0].mask(), &name);
             table = if is_direct {
-                let first = family.address(bits(gateway) & bits(ranges[0].mask()));
+                let first = family.address_from_bits(to_bits(gateway) & to_bits(ranges[0].mask()));
                 let own_range =
                     Range::new(first, prefix).expect("the mask has cleared the other bits");
                 let from_pod = compare_range(source, equal, own_range, R0);
                 table.add_rule(
                     LAST_CHAIN,
-                    &[&from_pod[..], &is_in(destination), &keep_source(family, R0)].concat(),
+                    &[
+                        &from_pod[..],
+                        &matches_set(destination),
+                        &keep_source(family, R0),
+                    ]
+                    .concat(),
                 )
             } else {
                 table
                     .add_rule(
                         "arriving",
-                        &[is_in(source), drop_unless_wireguard(Meta::InputDevice)].concat(),
+                        &[
+                            matches_set(source),
+                            drop_unless_wireguard(Meta::InputDevice),
+                        ]
+                        .concat(),
                     )
                     .add_rule(
                         "leaving",
                         &[
-                            is_in(destination),
+                            matches_set(destination),
                             drop_unless_wireguard(Meta::OutputDevice),
                         ]
                         .concat(),
@@ -401,13 +422,14 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
         meta(Meta::Protocol, R0),
         equal(R0, &[Protocol::Tcp.number()]),
     ];
-    let limit = limit_segments(table.family(), mtu, R0);
+    let limit = clamp_mss(table.family(), mtu, R0);
+    // The priority 99 comes just before the chains that masquerade, which have 100.
     table
-        .add_chain("arriving", hook("filter", Point::PreRouting, -300))
-        .add_chain("leaving", hook("filter", Point::PostRouting, 0))
-        .add_chain("forward", hook("filter", Point::Forward, -150))
+        .add_chain("arriving", hook("filter", HookPoint::PreRouting, -300))
+        .add_chain("leaving", hook("filter", HookPoint::PostRouting, 0))
+        .add_chain("forward", hook("filter", HookPoint::Forward, -150))
         .add_rule("forward", &[&tcp_to_tunnel[..], &limit].concat())
-        .add_chain(LAST_CHAIN, hook("nat", Point::PostRouting, 99))
+        .add_chain(LAST_CHAIN, hook("nat", HookPoint::PostRouting, 99))
 }
 
 /// Drops packets for the range `pods` that would leave by a device that is not Kagero's, e.g. by the default route.
@@ -423,7 +445,7 @@ fn drop_unencrypted_to_pods(pods: Range) -> Vec<Expression> {
 }
 
 /// Removes the plain routes of the node with this gateway.
-pub fn remove_plain(links: &mut Links, gateway: IpAddr) -> Result<(), KernelError> {
+pub fn remove_plain_routes(links: &mut Links, gateway: IpAddr) -> Result<(), KernelError> {
     let routes = links.routes(IpFamily::of(gateway)).step("list routes")?;
     let mut plain = routes.iter().filter(|route| is_plain(route, &[gateway]));
     plain

@@ -20,8 +20,8 @@ use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, differs, equal, is_new, lookup, lookup_absent, meta,
     payload, verdict,
 };
-use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
-use crate::wiring::index;
+use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
+use crate::wiring::device_index;
 
 /// The nftables table that restricts access to the overlay's port. All nodes on a machine share it.
 pub const TABLE: &str = "kagero_overlay";
@@ -32,6 +32,7 @@ const NODES: &str = "nodes";
 pub struct Overlay {
     links: Links,
     nftables: Nftables,
+    /// The index of the VXLAN device.
     device: u32,
     gateways: Vec<IpAddr>,
     own_ipv6: Option<Ipv6Addr>,
@@ -44,7 +45,7 @@ impl Overlay {
     /// Creates the device, or reuses the device and routes that an earlier process left. All nodes use the same UDP port.
     ///
     /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
-    /// [`set_peers`](Self::set_peers), no new peer is admitted.
+    /// [`set_peers`](Self::set_peers), the overlay accepts packets only from the earlier process's peers.
     ///
     /// `own_ipv6` is the IPv6 address by which the other nodes know this machine. A machine often has several IPv6
     /// addresses, and the other nodes would drop packets from an address that they do not know.
@@ -69,10 +70,10 @@ impl Overlay {
                 .create_vxlan(VXLAN_DEVICE, port, mtu)
                 .step("create the overlay's device")?;
         }
-        let device = index(&mut links, VXLAN_DEVICE)?;
+        let device = device_index(&mut links, VXLAN_DEVICE)?;
         // `route_localnet` lets a connection to `localhost:NODEPORT` reach pods on other machines.
         links
-            .set_up(device, Some(&alias), &[(ROUTE_LOCALNET, 1)])
+            .bring_up(device, Some(&alias), &[(ROUTE_LOCALNET, 1)])
             .step("switch the overlay on")?;
         let nftables = Nftables::open().step("open nftables")?;
         let mut overlay = Self {
@@ -86,7 +87,7 @@ impl Overlay {
         };
         let routes = overlay.routes()?.into_iter();
         overlay.peers = routes
-            .filter_map(|route| Some((route.destination, route.tunnel_end?)))
+            .filter_map(|route| Some((route.destination, route.tunnel_remote?)))
             .collect();
         overlay.load_rules()?;
         Ok(overlay)
@@ -96,7 +97,7 @@ impl Overlay {
     /// Ranges of a family in which this node has no pods are left out.
     pub fn set_peers(&mut self, wanted: &BTreeMap<Range, IpAddr>) -> Result<(), KernelError> {
         let mut wanted = wanted.clone();
-        wanted.retain(|range, _| range.family().find(&self.gateways).is_some());
+        wanted.retain(|range, _| range.family().first_in(&self.gateways).is_some());
         let previous = std::mem::replace(&mut self.peers, wanted.clone());
         if previous == wanted {
             return Ok(());
@@ -128,9 +129,9 @@ impl Overlay {
 
     fn add_route(&mut self, range: Range, node: IpAddr) -> Result<(), KernelError> {
         let route = Route {
-            source: range.family().find(&self.gateways),
-            tunnel_end: Some(node),
-            tunnel_start: self.own_ipv6.filter(|_| node.is_ipv6()).map(IpAddr::V6),
+            source: range.family().first_in(&self.gateways),
+            tunnel_remote: Some(node),
+            tunnel_local: self.own_ipv6.filter(|_| node.is_ipv6()).map(IpAddr::V6),
             ..Route::direct(range, self.device)
         };
         self.links.add_route(&route).step("add the route to a node")
@@ -158,7 +159,7 @@ impl Overlay {
         Ok(())
     }
 
-    /// Removes device, routes and rules.
+    /// Removes the overlay's device, routes and rules.
     pub fn remove(mut self) -> Result<(), KernelError> {
         self.links
             .remove(VXLAN_DEVICE)
@@ -184,7 +185,7 @@ impl Overlay {
     /// own, because their packets leave the machine with the node's address.
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
-        let to_overlay = to_udp(self.port);
+        let to_overlay = to_udp_port(self.port);
         let from_pod = [
             meta(Meta::InputDevice, R0),
             equal(R0, DEVICE_PREFIX.as_bytes()),
@@ -192,7 +193,8 @@ impl Overlay {
         let drop = [verdict(&Verdict::Drop)];
         let from_non_node = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
-        // A node may have addresses that the other nodes do not know. So pods are blocked for every outside address.
+        // A node may have addresses that the other nodes do not know. So pods may not send to this port of any outside
+        // address.
         let to_other_device = [
             meta(Meta::OutputDevice, R0),
             differs(R0, DEVICE_PREFIX.as_bytes()),
@@ -215,12 +217,12 @@ impl Overlay {
         let nodes: BTreeSet<_> = self.peers.values().collect();
         let table = Transaction::new(family, TABLE)
             .recreate_table()
-            .add_set(NODES, &[Field::Address], Values::None)
+            .add_set(NODES, &[Field::Address], ValueType::None)
             .add_elements(NODES, &elements(family, nodes, address_element))
-            .add_chain("input", hook(Point::Input))
+            .add_chain("input", hook(HookPoint::Input))
             .add_rule("input", &[&to_overlay[..], &from_non_node, &drop].concat())
             .add_rule("input", &[&to_overlay[..], &from_pod, &drop].concat())
-            .add_chain("forward", hook(Point::Forward))
+            .add_chain("forward", hook(HookPoint::Forward))
             .add_rule(
                 "forward",
                 &[&to_overlay[..], &from_pod, &to_node, &drop].concat(),
@@ -229,7 +231,8 @@ impl Overlay {
         let Some(own_ipv6) = self.own_ipv6.filter(|_| family == IpFamily::V6) else {
             return table;
         };
-        // Other nodes block their pods' packets only if these go to `own_ipv6`. So drop packets to any other address.
+        // The other nodes' rules for their pods know only `own_ipv6`. So drop packets to this machine's other
+        // addresses.
         let to_other_address = [
             payload(Part::Destination(family), R0),
             differs(R0, &own_ipv6.octets()),
@@ -242,7 +245,7 @@ impl Overlay {
 }
 
 /// Matches packets to this UDP port.
-pub(crate) fn to_udp(port: u16) -> [Expression; 4] {
+pub(crate) fn to_udp_port(port: u16) -> [Expression; 4] {
     const R0: Register = Register(0);
     [
         meta(Meta::Protocol, R0),

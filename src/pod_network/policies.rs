@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::address::{IpFamily, Range, bits, octets};
+use crate::address::{IpFamily, Range, octets, to_bits};
 use crate::device_names::POD_DEVICE_PREFIX;
 use crate::error::{KernelError, Step};
 use crate::firewall::{address_element, elements, hairpin_element};
@@ -35,7 +35,9 @@ use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, equal, is_new,
     lookup, lookup_absent, meta, payload, verdict, verdict_map,
 };
-use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
+use crate::netlink::nftables::{
+    Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
+};
 
 pub const TABLE: &str = "kagero_policies";
 const EGRESS_MAP: &str = "from";
@@ -52,18 +54,18 @@ const R0: Register = Register(0);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodPolicy {
     /// The allowed incoming connections. `None` allows all, and an empty set allows none.
-    pub ingress: Option<BTreeSet<Allowed>>,
+    pub ingress: Option<BTreeSet<AllowRule>>,
     /// The allowed outgoing connections. `None` allows all, and an empty set allows none.
-    pub egress: Option<BTreeSet<Allowed>>,
+    pub egress: Option<BTreeSet<AllowRule>>,
 }
 
-/// Peers with which connections are allowed.
+/// One rule of a policy: the peers and ports with which connections are allowed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Allowed {
-    /// The peers.
+pub struct AllowRule {
+    /// The other end of the connection.
     pub peers: Peers,
     /// The ports of the pod that receives the connection; empty for all.
-    pub ports: BTreeSet<Ports>,
+    pub ports: BTreeSet<PortRange>,
 }
 
 /// The peers of a rule.
@@ -73,7 +75,7 @@ pub enum Peers {
     All,
     /// These pods.
     Pods(Arc<BTreeSet<IpAddr>>),
-    /// A range of addresses without some parts of it.
+    /// An `ipBlock`: a range of addresses, except for some parts of it.
     Block {
         /// The range.
         range: Range,
@@ -84,7 +86,7 @@ pub enum Peers {
 
 /// An inclusive range of ports of one protocol. 0 to 65535 means all ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ports {
+pub struct PortRange {
     /// TCP, UDP or SCTP.
     pub protocol: Protocol,
     /// The lowest port.
@@ -170,20 +172,21 @@ impl Policies {
 
 /// Gives equal values the same name, so that pods with the same rules share a chain, and equal peers share a set.
 struct NameRegistry<'a, T> {
-    kind: &'static str,
+    prefix: &'static str,
     names: BTreeMap<&'a T, String>,
 }
 
 impl<'a, T: Ord> NameRegistry<'a, T> {
-    fn new(kind: &'static str) -> Self {
+    fn new(prefix: &'static str) -> Self {
         Self {
-            kind,
+            prefix,
             names: BTreeMap::new(),
         }
     }
 
+    /// Returns the value's name, such as `peers-1`. A new value gets the next number.
     fn name(&mut self, value: &'a T) -> String {
-        let next = format!("{}-{}", self.kind, self.names.len() + 1);
+        let next = format!("{}-{}", self.prefix, self.names.len() + 1);
         self.names.entry(value).or_insert(next).clone()
     }
 }
@@ -208,14 +211,18 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
 
     let mut table = Transaction::new(family, TABLE)
         .recreate_table()
-        .add_set(KNOWN_PODS_SET, &[Field::Address], Values::None)
+        .add_set(KNOWN_PODS_SET, &[Field::Address], ValueType::None)
         .add_elements(
             KNOWN_PODS_SET,
             &elements(family, pods.keys(), address_element),
         )
-        .add_set(HAIRPIN_SET, &[Field::Address, Field::Address], Values::None)
+        .add_set(
+            HAIRPIN_SET,
+            &[Field::Address, Field::Address],
+            ValueType::None,
+        )
         .add_elements(HAIRPIN_SET, &elements(family, pods.keys(), hairpin_element));
-    for (chains, peer) in [
+    for (chains, peer_address) in [
         (&egress_chains, Part::Destination(family)),
         (&ingress_chains, Part::Source(family)),
     ] {
@@ -226,13 +233,13 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
                 {
                     let set = sets.name(pods);
                     table = table
-                        .add_set(&set, &[Field::Address], Values::None)
+                        .add_set(&set, &[Field::Address], ValueType::None)
                         .add_elements(&set, &elements(family, pods.iter(), address_element));
                 }
             }
             table = table.add_chain(chain, None);
             for allowed in *rules {
-                for rule in rules_of(allowed, (family, peer), &sets.names) {
+                for rule in rules_of(allowed, family, peer_address, &sets.names) {
                     table = table.add_rule(chain, &rule);
                 }
             }
@@ -240,18 +247,19 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
         }
     }
     table = table
-        .add_set(EGRESS_MAP, &[Field::Address], Values::Verdicts)
+        .add_set(EGRESS_MAP, &[Field::Address], ValueType::Verdicts)
         .add_elements(EGRESS_MAP, &egress_jumps)
-        .add_set(INGRESS_MAP, &[Field::Address], Values::Verdicts)
+        .add_set(INGRESS_MAP, &[Field::Address], ValueType::Verdicts)
         .add_elements(INGRESS_MAP, &ingress_jumps);
     add_forward_chains(table)
 }
 
+/// Adds the chain `forward`, which passes new connections to the chain `new`, where they are checked.
 fn add_forward_chains(table: Transaction) -> Transaction {
     let family = table.family();
     let hook = Hook {
         kind: "filter",
-        point: Point::Forward,
+        point: HookPoint::Forward,
         priority: -10,
     };
     let drop_unknown_pod = |device, part| {
@@ -299,22 +307,24 @@ fn add_forward_chains(table: Transaction) -> Transaction {
         .add_rule(LAST_CHAIN, &jump_if_new)
 }
 
-/// The rules that allow these connections: one for each range of addresses and of ports.
+/// The nftables rules for `allowed`: one for each pair of an address range and a port range. `peer_address` says
+/// whether the peer is the packet's source or its destination.
 fn rules_of(
-    allowed: &Allowed,
-    (family, peer): (IpFamily, Part),
+    allowed: &AllowRule,
+    family: IpFamily,
+    peer_address: Part,
     sets: &BTreeMap<&BTreeSet<IpAddr>, String>,
 ) -> Vec<Vec<Expression>> {
     let match_addresses = |(first, last): (u128, u128)| {
         vec![
-            payload(peer, R0),
-            at_least(R0, &octets(family.address(first))),
-            at_most(R0, &octets(family.address(last))),
+            payload(peer_address, R0),
+            at_least(R0, &octets(family.address_from_bits(first))),
+            at_most(R0, &octets(family.address_from_bits(last))),
         ]
     };
     let peers: Vec<Vec<Expression>> = match &allowed.peers {
         Peers::All => vec![Vec::new()],
-        Peers::Pods(pods) => vec![vec![payload(peer, R0), lookup(&sets[&**pods], R0)]],
+        Peers::Pods(pods) => vec![vec![payload(peer_address, R0), lookup(&sets[&**pods], R0)]],
         Peers::Block { range, .. } if range.family() != family => Vec::new(),
         // One rule cannot list all exceptions: if a rule has over 128 expressions, the kernel refuses the whole table.
         Peers::Block { range, except } => subtract_ranges(*range, except)
@@ -322,7 +332,7 @@ fn rules_of(
             .map(match_addresses)
             .collect(),
     };
-    let match_ports = |ports: &Ports| {
+    let match_ports = |ports: &PortRange| {
         vec![
             meta(Meta::Protocol, R0),
             equal(R0, &[ports.protocol.number()]),
@@ -333,7 +343,7 @@ fn rules_of(
     };
     let mut ports: Vec<Vec<Expression>> = allowed.ports.iter().map(match_ports).collect();
     if allowed.ports.is_empty() {
-        ports.push(Vec::new());
+        ports.push(Vec::new()); // no expressions, so every port matches
     }
     let allow = [verdict(&Verdict::Return)];
     let mut rules = Vec::new();
@@ -348,8 +358,8 @@ fn rules_of(
 /// Subtracts the exceptions from a range. Returns the first and last address of each remaining part, as numbers.
 fn subtract_ranges(range: Range, except: &BTreeSet<Range>) -> Vec<(u128, u128)> {
     let bounds = |range: &Range| {
-        let host_mask = bits(Range::one(range.first()).mask()) ^ bits(range.mask());
-        (bits(range.first()), bits(range.first()) | host_mask)
+        let host_mask = to_bits(Range::single(range.first()).mask()) ^ to_bits(range.mask());
+        (to_bits(range.first()), to_bits(range.first()) | host_mask)
     };
     let holes = except.iter().filter(|part| part.family() == range.family());
     let holes: BTreeSet<(u128, u128)> = holes.map(bounds).collect();

@@ -38,7 +38,7 @@ use crate::namespace::Namespace;
 use crate::netlink::expression::Verdict;
 use crate::netlink::nftables::{Element, Nftables, Transaction, Value};
 use crate::slots::{Endpoint, fill_evenly, fill_sticky};
-use crate::wiring::{check_no_overlap, index};
+use crate::wiring::{check_no_overlap, device_index};
 
 /// The nftables table of Services. All nodes of the machine share it.
 pub const TABLE: &str = "kagero_services";
@@ -63,7 +63,7 @@ pub struct Backends {
 
 /// The kernel's state for one Service port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Row {
+struct PortState {
     slots: Vec<Endpoint>,
     sticky: bool,
 }
@@ -80,14 +80,15 @@ pub struct Services {
     nftables: Nftables,
     conntrack: Conntrack,
     range: Range,
-    rows: BTreeMap<Binding, Row>,
+    port_states: BTreeMap<Binding, PortState>,
     /// The nftables generation (the kernel's counter of rule changes) when the table was last checked. `None` until the
     /// first [`replace`](Self::replace).
     generation: Option<u32>,
 }
 
 impl Services {
-    /// Opens the calling thread's network namespace. `range` is the range of ClusterIPs (`--service-cidr`).
+    /// Adds the route to Services in the calling thread's network namespace. `range` is the range of ClusterIPs
+    /// (`--service-cidr`).
     ///
     /// An earlier process's rules stay until the first [`replace`](Self::replace). Programs on the host connect to Services
     /// from `gateway`, the node's address in its pod range, because pods on all nodes can reply to that address.
@@ -109,7 +110,7 @@ impl Services {
             nftables: Nftables::open().step("open nftables")?,
             conntrack: Conntrack::open().step("open connection tracking")?,
             range,
-            rows: BTreeMap::new(),
+            port_states: BTreeMap::new(),
             generation: None,
         })
     }
@@ -117,7 +118,7 @@ impl Services {
     /// Atomically replaces all Services.
     pub fn replace(&mut self, wanted: &BTreeMap<Binding, Backends>) -> Result<(), KernelError> {
         let removed = self
-            .rows
+            .port_states
             .keys()
             .filter(|binding| !wanted.contains_key(binding));
         let mut changes: BTreeMap<_, _> = removed
@@ -131,10 +132,10 @@ impl Services {
         if self.generation.is_some() {
             return self.update(&changes);
         }
-        self.rows = changes
+        self.port_states = changes
             .iter()
             .filter_map(|(binding, backends)| {
-                Some((*binding, self.desired_row(*binding, backends)?))
+                Some((*binding, self.desired_state(*binding, backends)?))
             })
             .collect();
         self.load()?;
@@ -149,31 +150,31 @@ impl Services {
             self.generation.is_some(),
             "`replace` must be called before `update`"
         );
-        let mut changed_rows = BTreeMap::new();
+        let mut changed_ports = BTreeMap::new();
         let mut difference = Difference::default();
         for (binding, backends) in changes {
-            let previous = self.rows.get(binding);
-            let row = self.desired_row(*binding, backends);
-            if previous != row.as_ref() {
+            let previous = self.port_states.get(binding);
+            let state = self.desired_state(*binding, backends);
+            if previous != state.as_ref() {
                 let address_kind = self.address_kind(*binding);
-                difference.record_change((*binding, address_kind), previous, row.as_ref());
-                changed_rows.insert(*binding, row);
+                difference.record_change((*binding, address_kind), previous, state.as_ref());
+                changed_ports.insert(*binding, state);
             }
         }
-        if changed_rows.is_empty() {
+        if changed_ports.is_empty() {
             return Ok(());
         }
         let committed = self
             .nftables
             .commit(difference.into_transaction(self.range.family()));
-        let has_udp_change = changed_rows
+        let has_udp_change = changed_ports
             .keys()
             .any(|binding| binding.protocol == Protocol::Udp);
-        let bindings: BTreeSet<_> = changed_rows.keys().copied().collect();
-        for (binding, row) in changed_rows {
-            match row {
-                Some(row) => self.rows.insert(binding, row),
-                None => self.rows.remove(&binding),
+        let bindings: BTreeSet<_> = changed_ports.keys().copied().collect();
+        for (binding, state) in changed_ports {
+            match state {
+                Some(state) => self.port_states.insert(binding, state),
+                None => self.port_states.remove(&binding),
             };
         }
         if let Err(error) = committed {
@@ -228,31 +229,31 @@ impl Services {
     }
 
     /// The desired state of a Service port; `None` if it has no endpoints in this family.
-    fn desired_row(&self, binding: Binding, backends: &Backends) -> Option<Row> {
+    fn desired_state(&self, binding: Binding, backends: &Backends) -> Option<PortState> {
         let family = self.range.family();
         if binding.address.is_some_and(|address| !family.has(address)) {
             return None;
         }
-        let mut in_family = backends.clone();
-        in_family
+        let mut backends_in_family = backends.clone();
+        backends_in_family
             .endpoints
             .retain(|(address, _)| family.has(*address));
-        build_row(self.rows.get(&binding), &in_family)
+        build_port_state(self.port_states.get(&binding), &backends_in_family)
     }
 
     fn address_kind(&self, binding: Binding) -> AddressKind {
         match binding.address {
-            None => AddressKind::Node,
-            Some(address) if self.range.contains(address) => AddressKind::Inside,
-            Some(_) => AddressKind::Outside,
+            None => AddressKind::NodePort,
+            Some(address) if self.range.contains(address) => AddressKind::ClusterIp,
+            Some(_) => AddressKind::External,
         }
     }
 
     /// Replaces the whole table.
     fn load(&mut self) -> Result<(), KernelError> {
         let mut difference = Difference::default();
-        for (binding, row) in &self.rows {
-            difference.record_change((*binding, self.address_kind(*binding)), None, Some(row));
+        for (binding, state) in &self.port_states {
+            difference.record_change((*binding, self.address_kind(*binding)), None, Some(state));
         }
         self.nftables
             .commit(difference.append_additions_to(base_table(self.range)))
@@ -273,24 +274,25 @@ impl Services {
             .step("list UDP flows")?;
         let is_stale = |flow: &&Flow| {
             let (address, port) = flow.original_destination;
-            let exact = Binding {
+            let at_address = Binding {
                 address: Some(address),
                 protocol: Protocol::Udp,
                 port,
             };
             let node_port = Binding {
                 address: None,
-                ..exact
+                ..at_address
             };
-            let binding = if self.range.contains(address) || self.rows.contains_key(&exact) {
-                exact
-            } else {
-                node_port
-            };
+            let binding =
+                if self.range.contains(address) || self.port_states.contains_key(&at_address) {
+                    at_address
+                } else {
+                    node_port
+                };
             let is_served = self
-                .rows
+                .port_states
                 .get(&binding)
-                .is_some_and(|row| row.slots.contains(&flow.translated_destination));
+                .is_some_and(|state| state.slots.contains(&flow.translated_destination));
             flow.original_destination != flow.translated_destination
                 && is_changed(&binding)
                 && !is_served
@@ -313,7 +315,7 @@ fn ensure_ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
         let namespace = namespace.step("find the network namespace")?;
         let veth = Veth {
             name: DEVICE,
-            address: [0x0a, 0x58, 0, 0, 0, 2],
+            address: [0x0a, 0x58, 0, 0, 0, 2], // arbitrary, like the next address and the MTU
             peer_name: DEVICE_PEER,
             peer_address: [0x0a, 0x58, 0, 0, 0, 3],
             peer_namespace: namespace.file().as_fd(),
@@ -324,24 +326,25 @@ fn ensure_ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
             .step("create the device of Services")?;
     }
     for name in [DEVICE_PEER, DEVICE] {
-        let end = index(links, name)?;
+        let end = device_index(links, name)?;
         links
-            .set_up(end, None, &[])
+            .bring_up(end, None, &[])
             .step("switch the device of Services on")?;
     }
-    index(links, DEVICE)
+    device_index(links, DEVICE)
 }
 
-fn build_row(previous: Option<&Row>, backends: &Backends) -> Option<Row> {
+/// Assigns the endpoints to slots. Returns `None` if there are no endpoints.
+fn build_port_state(previous: Option<&PortState>, backends: &Backends) -> Option<PortState> {
     let previous = previous
-        .filter(|row| !row.sticky)
-        .map_or(&[][..], |row| &row.slots);
+        .filter(|state| !state.sticky)
+        .map_or(&[][..], |state| &state.slots);
     let slots = if backends.sticky {
         fill_sticky(&backends.endpoints)
     } else {
         fill_evenly(previous, &backends.endpoints)
     };
-    (!slots.is_empty()).then_some(Row {
+    (!slots.is_empty()).then_some(PortState {
         slots,
         sticky: backends.sticky,
     })
@@ -358,14 +361,17 @@ impl Difference {
     fn record_change(
         &mut self,
         binding: (Binding, AddressKind),
-        previous: Option<&Row>,
-        row: Option<&Row>,
+        previous: Option<&PortState>,
+        state: Option<&PortState>,
     ) {
         let previous: BTreeSet<_> = previous
             .iter()
-            .flat_map(|row| elements(binding, row))
+            .flat_map(|state| elements(binding, state))
             .collect();
-        let wanted: BTreeSet<_> = row.iter().flat_map(|row| elements(binding, row)).collect();
+        let wanted: BTreeSet<_> = state
+            .iter()
+            .flat_map(|state| elements(binding, state))
+            .collect();
         for (map, element) in previous.difference(&wanted) {
             self.deleted.entry(map).or_default().push(element.clone());
         }
@@ -374,7 +380,8 @@ impl Difference {
         }
     }
 
-    /// Deletions come first, because changing an element's value means deleting the element and adding it again.
+    /// Builds the transaction. Deletions come first, because changing an element's value means deleting the element and
+    /// adding it again.
     fn into_transaction(self, family: IpFamily) -> Transaction {
         let start = Transaction::new(family, TABLE);
         let with_deletions = self
@@ -398,23 +405,29 @@ impl Difference {
 /// The elements of one Service port, with the maps that they belong to.
 fn elements(
     (binding, address_kind): (Binding, AddressKind),
-    row: &Row,
+    state: &PortState,
 ) -> Vec<(&'static str, Element)> {
     let key = binding_key(binding);
-    let (services, endpoints) = if address_kind == AddressKind::Node {
+    let (service_map, endpoint_map) = if address_kind == AddressKind::NodePort {
         (NODE_PORTS, NODE_ENDPOINTS)
     } else {
         (SERVICES, ENDPOINTS)
     };
-    let chain = chain_name(row.slots.len(), row.sticky, address_kind);
+    let chain = chain_name(state.slots.len(), state.sticky, address_kind);
     let mut elements = vec![(
-        services,
+        service_map,
         (key.clone(), Value::Verdict(Verdict::Goto(chain))),
     )];
-    elements.extend(row.slots.iter().enumerate().map(|(slot, (address, port))| {
-        let key = [&key[..], &(slot as u32).to_ne_bytes()].concat();
-        (endpoints, (key, destination(*address, *port)))
-    }));
+    elements.extend(
+        state
+            .slots
+            .iter()
+            .enumerate()
+            .map(|(slot, (address, port))| {
+                let key = [&key[..], &(slot as u32).to_ne_bytes()].concat();
+                (endpoint_map, (key, destination(*address, *port)))
+            }),
+    );
     elements
 }
 
@@ -430,7 +443,8 @@ mod tests {
         port: 80,
     };
 
-    /// How many elements are deleted and added when the endpoints change.
+    /// Returns the numbers of elements `(deleted, added)` when the endpoints change. Endpoints are given by their last
+    /// octet.
     fn count_changes(previous: std::ops::Range<u8>, wanted: std::ops::Range<u8>) -> (usize, usize) {
         let backends = |endpoints: std::ops::Range<u8>| Backends {
             endpoints: endpoints
@@ -438,11 +452,11 @@ mod tests {
                 .collect(),
             sticky: false,
         };
-        let previous = build_row(None, &backends(previous));
-        let wanted = build_row(previous.as_ref(), &backends(wanted));
+        let previous = build_port_state(None, &backends(previous));
+        let wanted = build_port_state(previous.as_ref(), &backends(wanted));
         let mut difference = Difference::default();
         difference.record_change(
-            (WEB, AddressKind::Inside),
+            (WEB, AddressKind::ClusterIp),
             previous.as_ref(),
             wanted.as_ref(),
         );

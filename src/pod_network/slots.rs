@@ -7,18 +7,18 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::address::bits;
+use crate::address::to_bits;
 
 /// A pod's address and port.
 pub type Endpoint = (IpAddr, u16);
 
 /// Up to this number of endpoints, each endpoint has exactly one slot. In a larger or sticky Service, each endpoint has
 /// several slots.
-pub const EXACT_MAX: usize = 8;
+pub const ONE_SLOT_EACH_MAX: usize = 8;
 /// The maximum number of slots of a Service. Endpoints beyond this number get no connections.
 pub const SLOTS_MAX: usize = 1024;
 /// The minimum number of slots with session affinity. With 3 endpoints, each endpoint gets 21 ± 4 of the 64 slots.
-pub const STICKY_MIN: usize = 64;
+pub const STICKY_SLOTS_MIN: usize = 64;
 /// The number of slots per endpoint, unless [`SLOTS_MAX`] limits it.
 const SLOTS_PER_ENDPOINT: usize = 4;
 
@@ -29,8 +29,8 @@ pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
         .min(SLOTS_MAX);
     match (endpoints, sticky) {
         (0, _) => 0,
-        (_, true) => rounded_slots.max(STICKY_MIN),
-        (..=EXACT_MAX, false) => endpoints,
+        (_, true) => rounded_slots.max(STICKY_SLOTS_MIN),
+        (..=ONE_SLOT_EACH_MAX, false) => endpoints,
         (_, false) => rounded_slots,
     }
 }
@@ -39,11 +39,12 @@ pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
 /// as possible.
 pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
     let endpoints: Vec<_> = endpoints.iter().take(SLOTS_MAX).copied().collect();
-    let count = slots_for(endpoints.len(), false);
-    if count == 0 {
+    let slot_count = slots_for(endpoints.len(), false);
+    if slot_count == 0 {
         return Vec::new();
     }
-    let (min_slots, mut extra_slots) = (count / endpoints.len(), count % endpoints.len());
+    // Each endpoint gets `min_slots` slots, and `extra_slots` of the endpoints get one more.
+    let (min_slots, mut extra_slots) = (slot_count / endpoints.len(), slot_count % endpoints.len());
     let mut kept_counts = vec![0; endpoints.len()];
     let keep_previous_endpoint = |slot: usize| {
         let index = endpoints.binary_search(previous.get(slot)?).ok()?;
@@ -57,15 +58,16 @@ pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec
         kept_counts[index] += usize::from(has_room);
         has_room.then(|| endpoints[index])
     };
-    let mut slots: Vec<_> = (0..count).map(keep_previous_endpoint).collect();
-    let missing = (0..endpoints.len()).flat_map(|index| {
+    let mut slots: Vec<_> = (0..slot_count).map(keep_previous_endpoint).collect();
+    // The empty slots go first to endpoints with fewer than `min_slots`, then to endpoints without an extra slot.
+    let below_minimum = (0..endpoints.len()).flat_map(|index| {
         let missing_count = min_slots.saturating_sub(kept_counts[index]);
         std::iter::repeat_n(endpoints[index], missing_count)
     });
-    let surplus = (0..endpoints.len())
+    let without_extra_slot = (0..endpoints.len())
         .filter(|index| kept_counts[*index] <= min_slots)
         .map(|index| endpoints[index]);
-    let mut fillers = missing.chain(surplus);
+    let mut fillers = below_minimum.chain(without_extra_slot);
     for slot in slots.iter_mut().filter(|slot| slot.is_none()) {
         *slot = fillers.next();
     }
@@ -98,7 +100,7 @@ fn weight(slot: usize, (address, port): Endpoint) -> u64 {
         bits ^ bits >> 31
     };
     // For an IPv4 address `high` and `middle` are 0. `mix(0)` is 0 too, so only `low` affects the result.
-    let [high, middle, low] = [96, 48, 0].map(|shift| (bits(address) >> shift) as u64);
+    let [high, middle, low] = [96, 48, 0].map(|shift| (to_bits(address) >> shift) as u64);
     let endpoint = mix(mix(high) ^ middle) ^ (low << 16 | u64::from(port));
     mix(mix(endpoint.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ slot as u64)
 }
@@ -109,13 +111,14 @@ mod tests {
 
     use super::*;
 
-    fn endpoints(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<Endpoint> {
-        numbers
+    fn endpoints(last_octets: impl IntoIterator<Item = u8>) -> BTreeSet<Endpoint> {
+        last_octets
             .into_iter()
             .map(|last| (IpAddr::from([10, 42, 1, last]), 80))
             .collect()
     }
 
+    /// The number of slots of each endpoint.
     fn counts(slots: &[Endpoint]) -> BTreeMap<Endpoint, usize> {
         slots.iter().fold(BTreeMap::new(), |mut counts, slot| {
             *counts.entry(*slot).or_default() += 1;

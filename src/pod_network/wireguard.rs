@@ -14,12 +14,12 @@ use crate::address::{IpFamily, Range, octets};
 use crate::device_names::WIREGUARD_DEVICE;
 use crate::error::{KernelError, Step};
 use crate::links::{Links, ROUTE_LOCALNET};
-use crate::netlink::{Attributes, Family, Message, Socket, body_and_attributes, flags};
-use crate::wiring::index;
+use crate::netlink::{Attributes, Message, NetlinkFamily, Socket, body_and_attributes, flags};
+use crate::wiring::device_index;
 
-/// WireGuard needs up to this many more header bytes than the overlay: 80 bytes over IPv6, while the overlay needs 36
-/// over IPv4.
-const EXTRA_BYTES: u32 = 44;
+/// WireGuard needs up to this many more header bytes than the overlay: its largest headers have 80 bytes (over IPv6),
+/// and the overlay's smallest have 36 (over IPv4).
+const EXTRA_HEADER_BYTES: u32 = 44;
 /// The kernel switches IPv6 off on a device with a smaller MTU.
 const MTU_MIN: u32 = 1280;
 /// The length of `struct genlmsghdr`.
@@ -79,7 +79,7 @@ impl WireGuardKey {
             Err(error) if error.errno == Errno::OPNOTSUPP => return Ok(None),
             created => created.map_err(|error| error.errno)?,
         }
-        let mut settings = Settings::open()?;
+        let mut settings = DeviceSettings::open()?;
         if let Some(key) = settings.key()? {
             return Ok(Some(key));
         }
@@ -93,6 +93,7 @@ impl WireGuardKey {
     /// its network was set up.
     pub fn remove_unused() -> io::Result<()> {
         let mut links = Links::open()?;
+        // `WireGuard::open` gives the device an alias, so a device without an alias was never used.
         if links
             .find(WIREGUARD_DEVICE)?
             .is_some_and(|link| link.alias.is_none())
@@ -108,7 +109,7 @@ impl WireGuardKey {
 /// The WireGuard device while it is in use.
 #[derive(Debug)]
 pub struct WireGuard {
-    settings: Settings,
+    settings: DeviceSettings,
     /// The device's index.
     pub device: u32,
     /// The peers that the kernel has. The value is `None` if an earlier process added the peer.
@@ -126,18 +127,18 @@ impl WireGuard {
     ) -> Result<Self, KernelError> {
         let created = links.create_wireguard(WIREGUARD_DEVICE);
         created.step("create the WireGuard device")?;
-        let mut settings = Settings::open().step("open WireGuard's netlink")?;
+        let mut settings = DeviceSettings::open().step("open WireGuard's netlink")?;
         let result = settings.set(|device| {
             let with_key = device.bytes(device::PRIVATE_KEY, &key.private);
             with_key.bytes(device::PORT, &port.to_ne_bytes())
         });
         result.step("set WireGuard's key and UDP port")?;
-        let device = index(links, WIREGUARD_DEVICE)?;
+        let device = device_index(links, WIREGUARD_DEVICE)?;
         links
             .set_mtu(device, mtu(pods_mtu))
             .step("set WireGuard's MTU")?;
         // `route_localnet` lets a connection to `localhost:NODEPORT` reach pods on other machines.
-        let brought_up = links.set_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
+        let brought_up = links.bring_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
         brought_up.step("listen at WireGuard's UDP port")?;
         let previous_peers = settings.peers().step("list WireGuard's peers")?;
         Ok(Self {
@@ -152,8 +153,8 @@ impl WireGuard {
     pub fn set_peers(&mut self, wanted: KeyedPeers) -> Result<(), KernelError> {
         let removed = self.peers.keys().filter(|key| !wanted.contains_key(*key));
         let removed = removed.map(|key| peer_attributes(key, peer::REMOVE));
-        let changed = wanted.iter().filter(|(key, endpoint)| {
-            self.peers.get(*key).and_then(Option::as_ref) != Some(*endpoint)
+        let changed = wanted.iter().filter(|(key, peer_state)| {
+            self.peers.get(*key).and_then(Option::as_ref) != Some(*peer_state)
         });
         let changed = changed.map(|(key, (address, ranges))| {
             let ranges = ranges.iter().fold(Attributes::new(), |all, range| {
@@ -172,7 +173,7 @@ impl WireGuard {
         }
         self.peers = wanted
             .into_iter()
-            .map(|(key, endpoint)| (key, Some(endpoint)))
+            .map(|(key, peer_state)| (key, Some(peer_state)))
             .collect();
         Ok(())
     }
@@ -180,7 +181,7 @@ impl WireGuard {
 
 /// The device's MTU in bytes, given the pods' MTU.
 pub fn mtu(pods_mtu: u32) -> u32 {
-    pods_mtu.saturating_sub(EXTRA_BYTES).max(MTU_MIN)
+    pods_mtu.saturating_sub(EXTRA_HEADER_BYTES).max(MTU_MIN)
 }
 
 fn peer_attributes(key: &PublicKey, flags: u32) -> Attributes {
@@ -196,31 +197,36 @@ fn range_attributes(range: Range) -> Attributes {
         .bytes(peer::RANGE_PREFIX, &[range.prefix()])
 }
 
-/// `struct sockaddr_in` or `sockaddr_in6`.
+/// Encodes an address and a port as `struct sockaddr_in` or `sockaddr_in6`.
 fn socket_address(address: IpAddr, port: u16) -> Vec<u8> {
     let family = u16::from(IpFamily::of(address).number());
-    let rest = match address {
+    let address_fields = match address {
         IpAddr::V4(address) => [&address.octets()[..], &[0; 8]].concat(),
         IpAddr::V6(address) => [&[0; 4][..], &address.octets(), &[0; 4]].concat(),
     };
-    [&family.to_ne_bytes()[..], &port.to_be_bytes(), &rest].concat()
+    [
+        &family.to_ne_bytes()[..],
+        &port.to_be_bytes(),
+        &address_fields,
+    ]
+    .concat()
 }
 
 /// Reads and writes the settings of [`WIREGUARD_DEVICE`].
 #[derive(Debug)]
-struct Settings {
+struct DeviceSettings {
     socket: Socket,
     /// WireGuard's generic netlink family id, which the kernel assigns when it loads the module.
     family_id: u16,
 }
 
-impl Settings {
+impl DeviceSettings {
     fn open() -> Result<Self, Errno> {
         const CONTROLLER: u16 = 0x10;
         const GET_FAMILY: u8 = 3;
         const FAMILY_ID: u16 = 1;
         const FAMILY_NAME: u16 = 2;
-        let mut socket = Socket::open(Family::Generic)?;
+        let mut socket = Socket::open(NetlinkFamily::Generic)?;
         let name = Attributes::new().text(FAMILY_NAME, "wireguard");
         let responses = socket.query(&Message::new(
             CONTROLLER,
@@ -238,6 +244,7 @@ impl Settings {
         Ok(Self { socket, family_id })
     }
 
+    /// Writes the settings that `change` adds to the request's attributes.
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
         let attributes = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
         let message = Message::new(
@@ -283,7 +290,7 @@ impl Settings {
     }
 }
 
-/// `struct genlmsghdr`, of version 1.
+/// Builds a `struct genlmsghdr` with the protocol version 1.
 const fn generic_header(command: u8) -> [u8; HEADER_BYTES] {
     [command, 1, 0, 0]
 }

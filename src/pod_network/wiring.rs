@@ -12,16 +12,16 @@ use std::os::fd::AsFd;
 
 use rustix::io::Errno;
 
-use crate::address::{IpFamily, Range, Ranges, bits, gateway, octets};
+use crate::address::{IpFamily, Range, Ranges, gateway, octets, to_bits};
 use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX};
 use crate::error::{AttachError, KernelError, OpenError, Step};
-use crate::kernel::{errno, guard_pod_device};
+use crate::kernel::{errno, restrict_pod_ipv6};
 use crate::links::{
     LOOPBACK_INDEX, Link, LinkAddress, Links, ROUTE_LOCALNET, RP_FILTER, Route, Veth,
 };
 use crate::namespace::Namespace;
 
-/// The pod's own device.
+/// The name of the veth's end inside the pod.
 const POD_INTERFACE: &str = "eth0";
 /// The largest MTU assumed for the network between nodes (the underlay). Some clouds' gateways drop longer packets.
 const UNDERLAY_MTU_MAX: u32 = 1500;
@@ -32,7 +32,7 @@ const IPV6_MTU_MIN: u32 = 1280;
 /// The gateway's Ethernet address. It can be the same for all pods, because no two pods share a link.
 const GATEWAY_LINK_ADDRESS: LinkAddress = [0x0a, 0x58, 0, 0, 0, 1];
 
-/// The settings that all pods of a node share.
+/// Connects pods to the host, with the settings that all pods of a node share.
 #[derive(Debug)]
 pub struct Wiring {
     /// The node's name, which is written into each device's alias.
@@ -60,7 +60,7 @@ impl Wiring {
         let eth0 = pod_links.find(POD_INTERFACE).step("look for eth0")?;
         let is_connected = host_end
             .zip(eth0)
-            .is_some_and(|(host, pod)| pod.peer == Some(host.index));
+            .is_some_and(|(host_end, eth0)| eth0.peer == Some(host_end.index));
         if !is_connected {
             host.remove(&name).step("remove the dead pod's device")?;
             let veth = Veth {
@@ -74,8 +74,8 @@ impl Wiring {
             host.create_veth(&veth).step("create the pod's device")?;
         }
         let has_ipv6 = self.ranges.of(IpFamily::V6).is_some();
-        let guarded = self.host.run_inside(|| guard_pod_device(&name, has_ipv6));
-        guarded
+        let restricted = self.host.run_inside(|| restrict_pod_ipv6(&name, has_ipv6));
+        restricted
             .map_err(errno)
             .step("enter the host's network namespace")??;
         self.set_up_host_end(host, &name, pod, address)?;
@@ -90,12 +90,12 @@ impl Wiring {
         pod: &str,
         address: IpAddr,
     ) -> Result<(), KernelError> {
-        let device = index(host, name)?;
+        let device = device_index(host, name)?;
         let alias = format!("kagero {} {pod}", self.node);
-        // Strict `rp_filter` keeps a pod from forging its source address. For IPv6, `firewall` has a rule.
+        // Strict `rp_filter` keeps a pod from forging its source address. For IPv6, a rule in `firewall.rs` does that.
         // `route_localnet` lets `localhost:PORT` on the host reach the pod.
         let settings = [(RP_FILTER, 1), (ROUTE_LOCALNET, 1)];
-        host.set_up(device, Some(&alias), &settings)
+        host.bring_up(device, Some(&alias), &settings)
             .step("switch the pod's device on")?;
         self.add_routes(host, device, address)
     }
@@ -117,7 +117,7 @@ impl Wiring {
             }
             let route = Route {
                 source: Some(gateway),
-                ..Route::direct(Range::one(address), device)
+                ..Route::direct(Range::single(address), device)
             };
             host.add_route(&route).step("add the route to the pod")?;
         }
@@ -155,10 +155,10 @@ impl Wiring {
     }
 
     fn set_up_pod_end(&self, pod: &mut Links, first_address: IpAddr) -> Result<(), KernelError> {
-        pod.set_up(LOOPBACK_INDEX, None, &[])
+        pod.bring_up(LOOPBACK_INDEX, None, &[])
             .step("switch the pod's loopback on")?;
-        let device = index(pod, POD_INTERFACE)?;
-        pod.set_up(device, None, &[]).step("switch eth0 on")?;
+        let device = device_index(pod, POD_INTERFACE)?;
+        pod.bring_up(device, None, &[]).step("switch eth0 on")?;
         for (gateway, address) in self.gateways_and_addresses(first_address) {
             pod.add_address(device, address)
                 .step("give the pod its address")?;
@@ -166,11 +166,11 @@ impl Wiring {
             // The host always ignores them in IPv6, and ignores them in IPv4 if `arp_ignore` is set.
             pod.add_neighbour(device, gateway, GATEWAY_LINK_ADDRESS)
                 .step("tell the pod its gateway")?;
-            pod.add_route(&Route::direct(Range::one(gateway), device))
+            pod.add_route(&Route::direct(Range::single(gateway), device))
                 .step("add the pod's route to its gateway")?;
             let route = Route {
                 gateway: Some(gateway),
-                ..Route::direct(Range::all(IpFamily::of(gateway)), device)
+                ..Route::direct(Range::whole_family(IpFamily::of(gateway)), device)
             };
             pod.add_route(&route).step("add the pod's default route")?;
         }
@@ -191,11 +191,12 @@ pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError
         let is_from_gateway = route.source.is_some_and(|source| range.contains(source));
         let is_route_to_other_node = route.gateway.is_some() && is_from_gateway;
         let route = route.destination;
-        let is_range_or_host = route == range || route.prefix() == range.family().bytes() * 8;
-        let is_on_loopback = device.index == LOOPBACK_INDEX && is_range_or_host;
+        let is_range_or_one_address =
+            route == range || route.prefix() == range.family().address_bytes() * 8;
+        let is_on_loopback = device.index == LOOPBACK_INDEX && is_range_or_one_address;
         let is_ours =
             device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_route_to_other_node;
-        if route.overlaps(range) && !is_default(route) && !is_ours {
+        if route.overlaps(range) && !is_default_route(route) && !is_ours {
             let device = device.name;
             return Err(OpenError::Overlaps {
                 range,
@@ -210,23 +211,28 @@ pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError
 /// The pods' MTU in bytes: the MTU of the default route minus the overlay's headers.
 pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<u32, OpenError> {
     // The IP header, plus 8 bytes each for the UDP and VXLAN headers.
-    let headers = match underlay {
+    let header_bytes = match underlay {
         IpFamily::V4 => 20 + 16,
         IpFamily::V6 => 40 + 16,
     };
-    let mut found = UNDERLAY_MTU_MAX;
+    let mut underlay_mtu = UNDERLAY_MTU_MAX;
     for family in ranges.families().chain([underlay]) {
         let routes = routes_with_devices(links, family)?;
         let defaults = routes
             .iter()
-            .filter(|(route, _)| is_default(route.destination));
-        found = defaults.map(|(_, device)| device.mtu).fold(found, u32::min);
+            .filter(|(route, _)| is_default_route(route.destination));
+        underlay_mtu = defaults
+            .map(|(_, device)| device.mtu)
+            .fold(underlay_mtu, u32::min);
     }
-    let needed = IPV6_MTU_MIN + headers;
-    if ranges.of(IpFamily::V6).is_some() && found < needed {
-        return Err(OpenError::Mtu { found, needed });
+    let needed = IPV6_MTU_MIN + header_bytes;
+    if ranges.of(IpFamily::V6).is_some() && underlay_mtu < needed {
+        return Err(OpenError::Mtu {
+            found: underlay_mtu,
+            needed,
+        });
     }
-    Ok(found.max(IPV4_MTU_MIN) - headers)
+    Ok(underlay_mtu.max(IPV4_MTU_MIN) - header_bytes)
 }
 
 /// Each route, with the device through which it leads.
@@ -244,7 +250,7 @@ fn routes_with_devices(
 }
 
 /// Whether a route leads to the internet. This includes the two `/1` routes with which VPNs override the default route.
-fn is_default(destination: Range) -> bool {
+fn is_default_route(destination: Range) -> bool {
     destination.prefix() <= 1
 }
 
@@ -288,29 +294,29 @@ pub fn find_pods(
 /// address's last 16 bits.
 pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
     if let Some(ipv4) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
-        return format!("{POD_DEVICE_PREFIX}{:08x}", bits(ipv4));
+        return format!("{POD_DEVICE_PREFIX}{:08x}", to_bits(ipv4));
     }
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let hash = octets(pod).into_iter().fold(0x811c_9dc5, mix);
-    format!("{POD_DEVICE_PREFIX}{hash:08x}{:04x}", bits(pod) as u16)
+    format!("{POD_DEVICE_PREFIX}{hash:08x}{:04x}", to_bits(pod) as u16)
 }
 
 /// The reverse of [`device_name`]: the pod's address, or `None` if the name belongs to no address in `ranges`.
 pub fn address_of_device(ranges: Ranges, name: &str) -> Option<IpAddr> {
-    let digits = u128::from_str_radix(name.strip_prefix(POD_DEVICE_PREFIX)?, 16).ok()?;
-    let pod = ranges.for_pods().at(digits);
+    let name_suffix = u128::from_str_radix(name.strip_prefix(POD_DEVICE_PREFIX)?, 16).ok()?;
+    let pod = ranges.pod_range().at(name_suffix);
     (device_name(ranges, pod) == name).then_some(pod)
 }
 
 /// A locally administered Ethernet address. As in the CNI plugins, it is derived from the IP address, so a recreated
 /// pod keeps its Ethernet address.
 fn pod_link_address(address: IpAddr) -> LinkAddress {
-    let [a, b, c, d] = (bits(address) as u32).to_be_bytes();
+    let [a, b, c, d] = (to_bits(address) as u32).to_be_bytes();
     [0x0a, 0x58, a, b, c, d]
 }
 
 /// The index of a device that must exist.
-pub fn index(links: &mut Links, name: &str) -> Result<u32, KernelError> {
+pub fn device_index(links: &mut Links, name: &str) -> Result<u32, KernelError> {
     let link = links.find(name).and_then(|link| link.ok_or(Errno::NODEV));
     link.map(|link| link.index)
         .step("find a device of the pods' network")

@@ -1,6 +1,6 @@
 //! Elections: pre-votes, votes, and the leader's check that a quorum still answers it.
 //!
-//! `quorum.rs` decides what a majority is.
+//! `quorum.rs` decides what a majority is. "Dissertation" refers to Ongaro's *Consensus: Bridging Theory and Practice*.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::leadership::Leadership;
 use super::message::Message;
 use super::node::{Raft, RoleState};
-use super::quorum::Tally;
+use super::quorum::VoteResult;
 use super::types::{Index, Payload, PeerId, Term};
 
 impl Raft {
@@ -38,7 +38,7 @@ impl Raft {
     /// Sets the deadline for hearing from a leader: one to two election timeouts from now.
     pub(super) fn reset_election_timer(&mut self) {
         let timeout = self.config.election_timeout;
-        self.deadline = self.now + timeout + self.random_below(timeout);
+        self.election_deadline = self.now + timeout + self.random_below(timeout);
     }
 
     /// Forgets the leader because its process was reported gone, and starts a pre-vote within a heartbeat.
@@ -49,16 +49,16 @@ impl Raft {
         self.leader = None;
         self.ignore_leader_until = self.now + self.config.heartbeat;
         let delay = self.random_below(self.config.heartbeat);
-        self.deadline = self.deadline.min(self.now + delay);
+        self.election_deadline = self.election_deadline.min(self.now + delay);
     }
 
-    /// Starts a pre-vote, which is repeated after one to two heartbeats. Repeating it so soon is harmless, and useful:
-    /// the other peers may notice at any moment that the leader is gone.
+    /// Starts a pre-vote, which is repeated after one to two heartbeats. Such a quick repeat is harmless. It helps
+    /// because the other peers refuse only until they too notice that the leader is gone.
     pub(super) fn start_pre_vote(&mut self) {
         self.counters.pre_votes += 1;
         self.leader = None;
         self.role = RoleState::PreCandidate(BTreeMap::from([(self.id(), true)]));
-        self.deadline = self.now + self.random_heartbeat_delay();
+        self.election_deadline = self.now + self.random_heartbeat_delay();
         let (last, last_term) = (self.log.last(), self.log.last_term());
         self.send_to_voters(&Message::PreVote { last, last_term });
         self.count_pre_votes();
@@ -83,7 +83,7 @@ impl Raft {
             _ => return,
         }
         let delay = self.random_heartbeat_delay();
-        self.deadline = self.deadline.max(self.now + delay);
+        self.election_deadline = self.election_deadline.max(self.now + delay);
     }
 
     pub(super) fn on_pre_vote_reply(&mut self, from: PeerId, term: Term, granted: bool) {
@@ -98,9 +98,10 @@ impl Raft {
 
     fn count_pre_votes(&mut self) {
         if let RoleState::PreCandidate(votes) = &self.role
-            && self.log.configuration().tally(votes) == Tally::Won
+            && self.log.configuration().tally(votes) == VoteResult::Won
         {
-            self.campaign(false);
+            let is_transfer = false;
+            self.campaign(is_transfer);
         }
     }
 
@@ -143,13 +144,13 @@ impl Raft {
             return;
         };
         match self.log.configuration().tally(votes) {
-            Tally::Won => self.become_leader(),
-            Tally::Open => {}
-            Tally::Lost => {
+            VoteResult::Won => self.become_leader(),
+            VoteResult::Pending => {}
+            VoteResult::Lost => {
                 // A split vote: this term has no leader, so there is no reason to wait for one.
                 self.become_follower(self.term());
                 let delay = self.random_below(self.config.election_timeout / 2);
-                self.deadline = self.now + delay;
+                self.election_deadline = self.now + delay;
             }
         }
     }
@@ -161,11 +162,11 @@ impl Raft {
         let leadership = Leadership::new(configuration, self.id(), last, self.now);
         self.role = RoleState::Leader(Box::new(leadership));
         self.leader = Some(self.id());
-        self.incoming = None;
+        self.incoming_snapshot = None;
         self.log.push(self.term(), Payload::Empty);
     }
 
-    /// The leader's work at a tick: checks its quorum, sends heartbeats, gives up a transfer that takes too long.
+    /// Handles a tick on the leader: checks the quorum, gives up a slow leadership transfer, and sends heartbeats.
     pub(super) fn on_leader_tick(&mut self) {
         let (id, now, timeout) = (self.id(), self.now, self.config.election_timeout);
         let RoleState::Leader(leadership) = &mut self.role else {

@@ -1,8 +1,9 @@
 //! Slower heartbeats while the cluster is idle. Heartbeats would otherwise take most of an idle node's processor time.
 //!
-//! A leader is idle if it has had no request for `Config::idle_after`, and every member has its whole log and
-//! answers. It then adds [`Message::Idle`] to each heartbeat, and sends the next one after `Config::idle_heartbeat`.
-//! Idle peers also free their logs, because no member lags.
+//! A leader is idle if it has had no request for `Config::idle_after`, and every member answers and has the leader's
+//! whole log. The leader then adds [`Message::Idle`] to each heartbeat, and sends the next heartbeat only after
+//! `Config::idle_heartbeat`. The extra time between two heartbeats is the *pause*. Idle peers also free their logs,
+//! because no member lags.
 //!
 //! The leader and the followers extend their timeouts by the pause, so an idle cluster tolerates the same delays as a
 //! busy cluster. The cost is that a follower notices a silent failure up to one pause later, and a leader up to two
@@ -17,11 +18,11 @@ use super::node::{Raft, RoleState};
 use super::types::{Input, PeerId};
 
 impl Raft {
-    /// Sets whether this peer may become idle as a leader (default: yes). The caller forbids it while a member runs a
-    /// version that cannot decode [`Message::Idle`].
+    /// Sets whether this peer may become idle as a leader (default: yes). The caller forbids idling while a member runs
+    /// a version that cannot decode [`Message::Idle`].
     ///
-    /// `Config::idle_heartbeat` cannot express this. That value must be the same on all peers and must not change,
-    /// because followers also compute the length of their leader's pause from it.
+    /// The caller cannot change `Config::idle_heartbeat` instead. That value must be the same on all peers and must not
+    /// change, because followers also compute the length of their leader's pause from it.
     pub fn allow_idle(&mut self, is_allowed: bool) {
         self.may_idle = is_allowed;
     }
@@ -64,16 +65,16 @@ impl Raft {
         }
     }
 
-    /// Extends a follower's timeouts until the leader's next message.
+    /// Extends a follower's timeouts by the pause. The leader's next message ends the extension.
     pub(super) fn on_idle(&mut self, from: PeerId) {
         self.follow(from);
         if self.leader == Some(from) {
             self.leader_pause = self.config.idle_pause();
-            self.deadline += self.leader_pause;
+            self.election_deadline += self.leader_pause;
         }
     }
 
-    /// True during a pause of this peer's leader, or of this peer if it leads.
+    /// True while the leader pauses. The leader may be this peer itself.
     pub(super) fn is_idle(&self) -> bool {
         match &self.role {
             RoleState::Leader(leader) => leader.heartbeat_at > self.now + self.config.heartbeat,
@@ -86,7 +87,7 @@ impl Raft {
         let pause = match &self.role {
             // The next heartbeat is a leader's only deadline.
             RoleState::Leader(_) => self.config.idle_pause(),
-            _ if self.leader.is_some() && self.forwarding.waiting() == 0 => self.leader_pause,
+            _ if self.leader.is_some() && self.forwarded_reads.waiting() == 0 => self.leader_pause,
             _ => Duration::ZERO,
         };
         self.config.heartbeat + pause

@@ -8,9 +8,9 @@ use super::types::{Configuration, Index, PeerId, Term};
 ///
 /// Invariant: `data.len() ≤ total`.
 #[derive(Clone, Debug)]
-pub struct Incoming {
-    /// The leader that sends the snapshot. Pieces from two leaders must not be mixed, because each leader may encode the
-    /// same state differently.
+pub struct IncomingSnapshot {
+    /// The leader that sends the snapshot. Chunks from two leaders must not be mixed, because each leader may encode
+    /// the same state differently.
     pub from: PeerId,
     /// Index of the last entry that the snapshot includes.
     pub index: Index,

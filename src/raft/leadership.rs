@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::message::Message;
-use super::pending_reads::{Readers, Round};
+use super::pending_reads::{ReadRound, WaitingReads};
 use super::progress::{Progress, State};
 use super::types::{ClusterId, Configuration, Envelope, Index, PeerId, Ready, Snapshot, Term};
 
@@ -51,18 +51,18 @@ pub struct Leadership {
     pub heartbeat_at: Duration,
     /// When the leader last did any work other than sending heartbeats.
     pub active_at: Duration,
-    /// The number of the newest read round.
+    /// The number of the newest read round, in which the leader confirms with a quorum that it still leads (`read.rs`).
     pub round: u64,
     /// Reads that wait for the next round.
-    pub readers: Readers,
+    pub reads: WaitingReads,
     /// The read round in progress.
-    pub current_round: Option<Round>,
+    pub current_round: Option<ReadRound>,
     /// The leadership transfer in progress.
     pub transfer: Option<LeadershipTransfer>,
     /// The newest snapshot, while a member needs it.
     pub snapshot: Option<Arc<Snapshot>>,
-    /// Set while the core's caller has not answered a request for a snapshot. Holds the commit index at the first
-    /// request, and the time of the last request.
+    /// Set while the leader waits for the caller of `Raft::step` to provide a snapshot. Holds the commit index at the
+    /// first request, and the time of the last request.
     pub snapshot_request: Option<(Index, Duration)>,
 }
 
@@ -71,7 +71,7 @@ pub struct Leadership {
 pub struct LeadershipTransfer {
     /// The voter that should become the leader.
     pub target: PeerId,
-    /// When to give up.
+    /// The time at which the leader gives up the transfer.
     pub until: Duration,
     /// Whether `TimeoutNow` was sent to the target since the last heartbeat.
     pub is_timeout_now_sent: bool,
@@ -91,7 +91,7 @@ impl Leadership {
             heartbeat_at: now,
             active_at: now,
             round: 0,
-            readers: Readers::default(),
+            reads: WaitingReads::default(),
             current_round: None,
             transfer: None,
             snapshot: None,
@@ -99,13 +99,19 @@ impl Leadership {
         }
     }
 
+    /// The size of the snapshot that the leader keeps for its members, or 0 if there is none.
+    pub fn snapshot_bytes(&self) -> usize {
+        let snapshot = self.snapshot.as_ref();
+        snapshot.map_or(0, |snapshot| snapshot.data.len())
+    }
+
     /// Number of reads and batches of reads that wait for the current read round or for the next round.
     pub fn reads_waiting(&self) -> usize {
-        self.readers.len()
+        self.reads.len()
             + self
                 .current_round
                 .as_ref()
-                .map_or(0, |round| round.readers.len())
+                .map_or(0, |round| round.reads.len())
     }
 
     /// True if this peer and the peers for which `has_agreed` is true form a quorum.
@@ -119,7 +125,8 @@ impl Leadership {
             .is_quorum(|peer| peer == id || self.progress.get(&peer).is_some_and(&has_agreed))
     }
 
-    /// The lowest index that a responsive member has reached. The log must keep all entries after it.
+    /// The lowest index that a responsive member has reached, or will reach with its snapshot. The log must keep all
+    /// entries after this index.
     pub fn lowest_needed_index(&self, silence_timeout: Duration, now: Duration) -> Index {
         let requested_index = self.snapshot_request.map(|(index, _)| index);
         self.progress

@@ -1,7 +1,8 @@
 //! The in-memory Raft log. Compaction removes old entries, so the log begins after the index `base`, which grows.
 //!
 //! The log knows nothing of roles, peers or quorums: its callers decide what to append and what is committed. Memory is
-//! the only storage, so there is no separate "stable" (on-disk) part. Code outside the core can only read the log.
+//! the only storage, so there is no separate "stable" (on-disk) part. Code outside the module `raft` can only read the
+//! log.
 
 use std::collections::VecDeque;
 
@@ -142,8 +143,8 @@ impl Log {
         (last_term, last) >= (self.last_term(), self.last())
     }
 
-    /// The highest index at which this log may match another log, if the other log has `term` at `index`. That is the
-    /// highest index up to `index` whose term here is at most `term`. Leader and follower both use this hint to skip
+    /// Another log has `term` at `index`. Returns the highest index at which this log may match that log: the last
+    /// index, up to `index`, whose term in this log is at most `term`. Leader and follower both use this hint to skip
     /// whole terms while they search for the index where their logs match.
     pub(super) fn find_match_hint(&self, index: Index, term: Term) -> Index {
         let candidate_count = self.entries.partition_point(|entry| entry.term <= term) as Index;
@@ -153,7 +154,7 @@ impl Log {
         index.min(self.base + candidate_count)
     }
 
-    /// Appends an entry of the leader and returns its index.
+    /// Appends a new entry on the leader, and returns its index.
     pub(super) fn push(&mut self, term: Term, payload: Payload) -> Index {
         assert!(term >= self.last_term(), "terms never decrease");
         let index = self.last() + 1;
@@ -203,7 +204,7 @@ impl Log {
         }
     }
 
-    /// Adds the committed entries that were not returned before to `into`. From then on they count as applied.
+    /// Appends the newly committed entries to `into`. From then on they count as applied.
     pub(super) fn drain_committed(&mut self, into: &mut Vec<Entry>) {
         let from = (self.applied - self.base) as usize;
         let to = (self.commit - self.base) as usize;
@@ -262,6 +263,7 @@ impl Log {
         );
     }
 
+    /// The position of a log index in `entries`.
     fn position(&self, index: Index) -> Option<usize> {
         index.checked_sub(self.base + 1).map(|at| at as usize)
     }
@@ -277,8 +279,8 @@ impl Log {
 
     fn truncate_from(&mut self, index: Index) {
         assert!(index > self.commit, "committed entries are never replaced");
-        let keep = (index - self.base - 1) as usize;
-        for entry in self.entries.drain(keep..) {
+        let kept_count = (index - self.base - 1) as usize;
+        for entry in self.entries.drain(kept_count..) {
             self.bytes -= entry_bytes(&entry);
         }
         self.configurations.retain(|(at, _)| *at < index);
@@ -314,6 +316,7 @@ mod tests {
         }
     }
 
+    /// An entry that counts as 100 bytes, including the overhead.
     fn command(index: Index, term: Term) -> Entry {
         let payload = Payload::Command(Bytes::from(vec![0; 36]));
         Entry {
@@ -335,7 +338,7 @@ mod tests {
     fn splice_keeps_matching_entries_and_replaces_conflicting_ones() {
         let mut log = log(&[1, 2, 2]);
         assert_eq!(log.splice(1, vec![command(2, 1)]), 2);
-        assert_eq!(log.last(), 4, "an old message shortens nothing");
+        assert_eq!(log.last(), 4, "a delayed append should not shorten the log");
         assert_eq!(log.splice(2, vec![command(3, 3)]), 3);
         assert_eq!((log.last(), log.last_term()), (3, 3));
         assert_eq!(

@@ -23,6 +23,7 @@ impl Raft {
             return Err(Rejected::Transferring);
         }
         let configuration = self.log.configuration();
+        // A configuration is settled when its entry is committed.
         let is_settled = self.log.configuration_index() <= self.log.commit();
         // A leader must first commit an entry of its own term. This rule fixes a known bug in changes of a single
         // server (raft-dev mailing list, 2015). Here the rule applies to all changes.
@@ -35,7 +36,7 @@ impl Raft {
         Ok((self.push_configuration(next), self.term()))
     }
 
-    /// Ends a committed joint configuration.
+    /// If a joint configuration is committed, appends the configuration that has only the new voters.
     pub(super) fn advance_membership(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -66,6 +67,7 @@ impl Raft {
         if self.log.configuration_index() > self.log.commit() || configuration.is_joint() {
             return;
         }
+        // `contacts` has an entry for each member, and `progress` has none for the leader.
         if leadership.progress.len() + 1 > configuration.contacts.len() {
             leadership
                 .progress
@@ -133,6 +135,7 @@ impl Configuration {
         Ok(next)
     }
 
+    /// The joint configuration that leads from the current voters to `voters`.
     fn joint_with(&self, voters: BTreeSet<PeerId>) -> Result<Self, String> {
         if voters.is_empty() {
             return Err("a cluster needs a voter".into());

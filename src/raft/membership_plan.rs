@@ -14,8 +14,8 @@
 //! - 3 voters with one dead stay 3 voters, because 2 voters would not survive another loss either.
 //! - 5 voters with two dead become 3 voters, which survive another loss.
 //!
-//! A single voter grows to 3 voters at once, without a step at 2. When living voters are replaced, the voters that stay
-//! must be a quorum of the new set. So two of three voters are replaced one after the other.
+//! A cluster with one voter grows to 3 voters at once, without a step at 2. When living voters are replaced, the voters
+//! that stay must be a quorum of the new set. So two of three voters are replaced one after the other.
 //!
 //! **Silence.** Peers often die together. If one peer has just stopped answering, a peer that answered a moment ago may
 //! be dead too. So a living voter is removed only if all peers involved have answered recently, and none of their
@@ -36,7 +36,7 @@ use super::types::{Change, PeerId, Role, Status};
 
 /// A process that is or could become a member, as the leader's actor knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Candidate {
+pub struct MemberCandidate {
     /// Whether it is certain that this process will never answer again.
     pub proven_dead: bool,
     /// Time since the actor last received a message from this process. Used only for processes that are not members
@@ -47,7 +47,7 @@ pub struct Candidate {
     /// Its failure domain (zone).
     pub zone: String,
     /// Whether it has a termination notice.
-    pub evicting: bool,
+    pub has_notice: bool,
     /// The name of its node.
     pub name: String,
     /// How to reach it.
@@ -56,7 +56,7 @@ pub struct Candidate {
 
 /// Limits of the plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct MembershipLimits {
     /// The maximum number of standbys, which replace voters that fail (default 2). Only healthy members count.
     pub standbys_max: usize,
     /// A member that is silent for longer counts as dead (default 10 s).
@@ -66,14 +66,14 @@ pub struct Limits {
     /// a half heartbeats: answers arrive once per heartbeat, and the extra half allows for jitter.
     pub swap_silent_max: Duration,
     /// While some voter has a termination notice, any voter that is silent for longer than this time counts as dead
-    /// (default 1 s, twenty heartbeats). A peer that answered within `swap_silent_max` cannot have died at the same
-    /// moment as the silent voter.
+    /// (default 1 s, twenty heartbeats). This time is much longer than `swap_silent_max`, so a peer that counts as
+    /// recently heard cannot have died together with the silent voter.
     pub notice_silent_max: Duration,
     /// A process that is silent for longer is not added (default 5 s; the leader contacts every node every 2 s).
     pub candidate_silent_max: Duration,
 }
 
-impl Default for Limits {
+impl Default for MembershipLimits {
     fn default() -> Self {
         Self {
             standbys_max: 2,
@@ -89,9 +89,9 @@ impl Default for Limits {
 /// remove a surplus standby. Returns `None` unless `status` is a leader's and no joint change is in progress.
 pub fn plan_membership(
     status: &Status,
-    candidates: &BTreeMap<PeerId, Candidate>,
+    candidates: &BTreeMap<PeerId, MemberCandidate>,
     wanted_voters: usize,
-    limits: &Limits,
+    limits: &MembershipLimits,
 ) -> Option<Change> {
     if status.role != Role::Leader || status.configuration.is_joint() {
         return None;
@@ -105,14 +105,14 @@ pub fn plan_membership(
     plan.change_voters()
         .or_else(|| plan.remove_dead_learners())
         .or_else(|| plan.add_learner())
-        .or_else(|| plan.remove_spare_standby())
+        .or_else(|| plan.remove_surplus_standby())
 }
 
 struct Plan<'a> {
     status: &'a Status,
-    candidates: &'a BTreeMap<PeerId, Candidate>,
+    candidates: &'a BTreeMap<PeerId, MemberCandidate>,
     wanted_voters: usize,
-    limits: &'a Limits,
+    limits: &'a MembershipLimits,
 }
 
 impl Plan<'_> {
@@ -122,6 +122,7 @@ impl Plan<'_> {
                 self.limit_to_safe_step(self.best_voters(should_heed_notices), should_heed_notices);
             self.is_safe(&voters, should_heed_notices).then_some(voters)
         };
+        // If the change that heeds termination notices is not safe, try again without them.
         let voters = safe_voters(true).or_else(|| safe_voters(false))?;
         let differs = voters != self.status.configuration.voters;
         (differs && !voters.is_empty()).then_some(Change::SetVoters(voters))
@@ -203,7 +204,7 @@ impl Plan<'_> {
     ///   or if the cluster started with many initial members.
     /// - Another zone has at least two fewer healthy members, and a node in that zone could take the standby's place.
     ///   Without this rule the cluster would stay in its first zones for ever.
-    fn remove_spare_standby(&self) -> Option<Change> {
+    fn remove_surplus_standby(&self) -> Option<Change> {
         // Wait until all members have answered recently and all standbys are ready. As a result, only one standby is
         // removed at a time.
         let mut members = self.status.configuration.members();
@@ -225,12 +226,12 @@ impl Plan<'_> {
     }
 
     /// The next process to become a learner: from the zone with the fewest healthy members, then by name.
-    fn next_learner(&self) -> Option<(PeerId, &Candidate)> {
+    fn next_learner(&self) -> Option<(PeerId, &MemberCandidate)> {
         let eligible = self.candidates.iter().filter(|(peer, candidate)| {
             !self.status.configuration.is_member(**peer)
                 && candidate.may_vote
                 && !candidate.proven_dead
-                && !candidate.evicting
+                && !candidate.has_notice
                 && candidate.silent <= self.limits.candidate_silent_max
         });
         let (peer, candidate) = eligible.min_by_key(|(peer, candidate)| {
@@ -277,9 +278,9 @@ impl Plan<'_> {
             .count();
         let current_size = self.status.configuration.voters.len();
         let best_size = (1..=self.wanted_voters.min(ranked.len())).max_by_key(|size| {
-            let beyond_quorum = living_count.min(*size) as isize - majority(*size) as isize;
+            let tolerated_losses = living_count.min(*size) as isize - majority(*size) as isize;
             (
-                beyond_quorum,
+                tolerated_losses,
                 *size >= current_size.min(self.wanted_voters),
                 size % 2,
                 *size,
@@ -291,16 +292,16 @@ impl Plan<'_> {
     /// All members that vote or could vote, best first. The criteria are, in order:
     ///
     /// 1. Living before dead.
-    /// 2. Without a termination notice.
+    /// 2. Members without a termination notice before members with one.
     /// 3. The zone with the fewest chosen members, so that the loss of a zone costs as few voters as possible.
-    /// 4. Current voters, with the leader first.
-    /// 5. The name.
+    /// 4. The leader, then the other current voters.
+    /// 5. The node's name.
     fn ranked_members(&self, should_heed_notices: bool) -> Vec<PeerId> {
         let configuration = &self.status.configuration;
         let ready = configuration
             .learners
             .iter()
-            .filter(|peer| self.is_ready(**peer));
+            .filter(|peer| self.is_ready_to_vote(**peer));
         let mut pool: BTreeSet<PeerId> =
             configuration.voters.iter().chain(ready).copied().collect();
         let mut chosen_by_zone: BTreeMap<&str, usize> = BTreeMap::new();
@@ -308,7 +309,7 @@ impl Plan<'_> {
         while let Some(next) = pool.iter().copied().min_by_key(|peer| {
             (
                 !self.counts_as_alive(*peer, should_heed_notices),
-                should_heed_notices && self.is_evicting(*peer),
+                should_heed_notices && self.has_notice(*peer),
                 chosen_by_zone.get(self.zone(*peer)).copied(),
                 *peer != self.status.id,
                 !configuration.voters.contains(peer),
@@ -324,7 +325,7 @@ impl Plan<'_> {
     }
 
     /// Whether this learner could become a voter at once.
-    fn is_ready(&self, peer: PeerId) -> bool {
+    fn is_ready_to_vote(&self, peer: PeerId) -> bool {
         let caught_up = self.status.progress.get(&peer).is_some_and(|p| p.caught_up);
         let may_vote = self.may_vote(peer);
         caught_up && may_vote && self.is_healthy(peer) && !self.is_gone(peer)
@@ -334,7 +335,7 @@ impl Plan<'_> {
     fn are_standbys_ready(&self) -> bool {
         let learners = self.status.configuration.learners.iter();
         let mut standbys = learners.filter(|peer| self.may_vote(**peer));
-        standbys.all(|peer| self.is_ready(*peer))
+        standbys.all(|peer| self.is_ready_to_vote(*peer))
     }
 
     /// Whether the peer answered very recently and its process was not reported gone.
@@ -350,10 +351,10 @@ impl Plan<'_> {
     }
 
     fn is_healthy(&self, peer: PeerId) -> bool {
-        self.is_alive(peer) && !self.is_evicting(peer)
+        self.is_alive(peer) && !self.has_notice(peer)
     }
 
-    /// Whether the peer counts as alive: it is not proven dead, and it has answered within `member_silent_max`.
+    /// Whether the peer is not proven dead, and has answered within `member_silent_max`.
     fn is_alive(&self, peer: PeerId) -> bool {
         let proven_dead = self.candidates.get(&peer).is_some_and(|c| c.proven_dead);
         let silent = self.silent_for(peer);
@@ -363,15 +364,15 @@ impl Plan<'_> {
     /// Like `is_alive`, but stricter if `should_heed_notices` is true and some voter has a termination notice. The
     /// shorter limit `notice_silent_max` then applies too.
     fn counts_as_alive(&self, peer: PeerId, should_heed_notices: bool) -> bool {
-        let is_urgent = should_heed_notices && self.is_voter_leaving();
+        let is_urgent = should_heed_notices && self.any_voter_has_notice();
         let has_timed_out = is_urgent && self.silent_for(peer) >= self.limits.notice_silent_max;
         self.is_alive(peer) && !has_timed_out
     }
 
     /// Whether one of the current living voters has a termination notice.
-    fn is_voter_leaving(&self) -> bool {
+    fn any_voter_has_notice(&self) -> bool {
         let mut voters = self.status.configuration.voters.iter();
-        voters.any(|peer| self.is_alive(*peer) && self.is_evicting(*peer))
+        voters.any(|peer| self.is_alive(*peer) && self.has_notice(*peer))
     }
 
     /// Time since the peer's last message: zero for this peer itself, and the maximum for peers that are not members.
@@ -385,8 +386,8 @@ impl Plan<'_> {
         }
     }
 
-    fn is_evicting(&self, peer: PeerId) -> bool {
-        self.candidates.get(&peer).is_some_and(|c| c.evicting)
+    fn has_notice(&self, peer: PeerId) -> bool {
+        self.candidates.get(&peer).is_some_and(|c| c.has_notice)
     }
 
     fn zone(&self, peer: PeerId) -> &str {

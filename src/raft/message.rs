@@ -10,7 +10,7 @@ use super::types::{Configuration, Entry, Index, Term};
 /// A message without its addressing. The sender's term is in the [`super::Envelope`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Asks whether the receiver would vote for the sender in the next term. Changes no term and no vote
+    /// Asks whether the receiver would vote for the sender in the next term. This message changes no term and no vote
     /// (`election.rs`).
     PreVote {
         /// Last index of the sender's log.
@@ -18,7 +18,7 @@ pub enum Message {
         /// That entry's term.
         last_term: Term,
     },
-    /// Answer to a pre-vote.
+    /// The answer to `PreVote`.
     PreVoteReply {
         /// The term of the pre-candidate at the time of its request.
         term: Term,
@@ -48,12 +48,13 @@ pub enum Message {
         prev_term: Term,
         /// The leader's commit index.
         commit: Index,
-        /// The leader's newest read round; the reply returns it (`read.rs`).
+        /// The number of the leader's newest read round. The reply repeats it, which confirms the leader for reads
+        /// (`read.rs`).
         round: u64,
         /// The entries, consecutive from `prev + 1`.
         entries: Vec<Entry>,
     },
-    /// The follower's log matches the leader's up to `matched`.
+    /// The answer to an accepted `Append`: the follower's log matches the leader's log up to `matched`.
     Appended {
         /// The highest index known to match.
         matched: Index,
@@ -66,7 +67,7 @@ pub enum Message {
         /// The last committed index. It is never higher than the index that the follower acknowledged.
         index: Index,
     },
-    /// The follower lacks the entry at `prev`, or has another entry there.
+    /// The answer to a refused `Append`: the follower lacks the entry at `prev`, or has a different entry there.
     AppendRefused {
         /// `prev` of the refused append.
         prev: Index,
@@ -77,9 +78,9 @@ pub enum Message {
         /// The read round of the append that is answered.
         round: u64,
     },
-    /// One piece of a snapshot (`snapshot.rs`).
+    /// One chunk of a snapshot (`snapshot.rs`).
     Chunk(Chunk),
-    /// The follower received a piece and needs more. After the last piece it answers `Appended` instead.
+    /// The follower received a chunk and needs more. After the last chunk it answers `Appended` instead.
     ChunkReceived {
         /// Index of the snapshot.
         index: Index,
@@ -104,20 +105,20 @@ pub enum Message {
     Idle,
 }
 
-/// One piece of a snapshot.
+/// One chunk of a snapshot. A snapshot is split into chunks so that each message stays small.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
     /// Index of the last entry that the snapshot includes.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// The configuration at that index; only in the first piece.
+    /// The configuration at that index; only in the first chunk.
     pub configuration: Option<Configuration>,
     /// Size of the whole snapshot in bytes.
     pub total: u64,
-    /// Offset of this piece in the snapshot.
+    /// Offset of this chunk in the snapshot.
     pub offset: u64,
-    /// The bytes of this piece.
+    /// The bytes of this chunk.
     pub data: Bytes,
 }
 

@@ -3,8 +3,8 @@
 //! This code (the *core*) does no I/O: it uses no async, sockets, clocks or disk, and payloads are opaque bytes.
 //!
 //! A peer is one *incarnation* of a process, i.e. one run from start to exit. A peer's id is chosen at random when the
-//! process starts, and is never reused. So a peer never restarts: the old peer stops, and a new peer joins
-//! (src/README.md, "Why it is safe without a disk").
+//! process starts, and is never reused. So a peer never restarts. When a process restarts, its old peer stops and a new
+//! peer joins (src/README.md, "Why it is safe without a disk").
 //!
 //! - `node.rs`: the peer [`Raft`] and its step function. The rules are `impl Raft` blocks in `election.rs`,
 //!   `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs`, `transfer.rs` and `idle.rs`.
@@ -41,7 +41,7 @@ mod transfer;
 mod types;
 
 pub use log::Log;
-pub use membership_plan::{Candidate, Limits, plan_membership};
+pub use membership_plan::{MemberCandidate, MembershipLimits, plan_membership};
 pub use message::{Chunk, Message};
 pub use node::Raft;
 pub use recovery::{

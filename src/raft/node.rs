@@ -1,7 +1,7 @@
 //! [`Raft`], one peer: its state, the step function, and what all roles share.
 //!
 //! The rules are `impl Raft` blocks in other files: `election.rs`, `replication.rs`, `read.rs`, `snapshot.rs`,
-//! `membership.rs` and `transfer.rs`.
+//! `membership.rs`, `transfer.rs` and `idle.rs`.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -10,18 +10,19 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::incoming::Incoming;
+use super::incoming::IncomingSnapshot;
 use super::leadership::{Leadership, Outbox};
 use super::log::Log;
 use super::message::Message;
-use super::pending_reads::Forwarding;
+use super::pending_reads::ForwardedReads;
 use super::types::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Counters, Envelope, Input,
     PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,
 };
 
 /// A leader keeps extra log entries for members that answer but lag. The limit is this factor times
-/// `Config::log_bytes_kept`, plus the size of the snapshot being sent. For a longer lag, a new snapshot is cheaper.
+/// `Config::log_bytes_kept`, plus the size of the snapshot being sent. If a member lags further, sending it a new
+/// snapshot is cheaper.
 const LAGGING_LOG_BYTES_FACTOR: usize = 4;
 
 /// No cluster reaches this term, even with one election per nanosecond for 292 years. A message with a higher term is
@@ -32,7 +33,9 @@ const TERM_MAX: Term = Term::MAX / 2;
 #[derive(Clone, Debug)]
 pub(super) enum RoleState {
     Follower,
+    /// Holds the answers so far: true for each peer that granted its pre-vote.
     PreCandidate(BTreeMap<PeerId, bool>),
+    /// Holds the answers so far: true for each peer that granted its vote.
     Candidate(BTreeMap<PeerId, bool>),
     Leader(Box<Leadership>),
 }
@@ -43,7 +46,7 @@ pub(super) enum RoleState {
 /// Invariants:
 /// - the term never decreases, and `vote` is given at most once in a term;
 /// - `leader` is this peer's own id if and only if this peer is the leader;
-/// - on a voter that is not the leader, `deadline` is the time when it starts its next election.
+/// - on a voter that is not the leader, `election_deadline` is the time when it starts its next election.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(super) config: Config,
@@ -60,10 +63,10 @@ pub struct Raft {
     /// Set when the leader's process is reported gone. Until this time, delayed messages from that leader do not make
     /// it this peer's leader again.
     pub(super) ignore_leader_until: Duration,
-    pub(super) deadline: Duration,
+    pub(super) election_deadline: Duration,
     pub(super) log: Log,
-    pub(super) forwarding: Forwarding,
-    pub(super) incoming: Option<Incoming>,
+    pub(super) forwarded_reads: ForwardedReads,
+    pub(super) incoming_snapshot: Option<IncomingSnapshot>,
     pub(super) counters: Counters,
     pub(super) now: Duration,
     /// Time of the last tick. Ticks must come even while messages keep arriving, because some work is done only at ticks.
@@ -111,17 +114,17 @@ impl Raft {
             leader_pause: Duration::ZERO,
             may_idle: true,
             ignore_leader_until: Duration::ZERO,
-            deadline: now,
+            election_deadline: now,
             log,
-            forwarding: Forwarding::default(),
-            incoming: None,
+            forwarded_reads: ForwardedReads::default(),
+            incoming_snapshot: None,
             counters: Counters::default(),
             now,
             last_tick_at: now,
             entropy,
         };
         if raft.log.configuration().voters.len() > 1 {
-            raft.deadline = now + raft.random_below(raft.config.election_timeout);
+            raft.election_deadline = now + raft.random_below(raft.config.election_timeout);
         }
         raft
     }
@@ -129,6 +132,7 @@ impl Raft {
     /// Handles one input and returns what the caller must do. If `now` goes back, the latest time seen is used.
     pub fn step(&mut self, input: Input, now: Duration) -> Ready {
         self.now = self.now.max(now);
+        let previous_leader = self.leader;
         let before = (self.role(), self.leader, self.out.term);
         self.note_activity(&input);
         match input {
@@ -148,7 +152,7 @@ impl Raft {
             Input::Snapshot { index, data } => self.on_snapshot_ready(index, data),
         }
         self.finish_step();
-        if self.leader != before.1 {
+        if self.leader != previous_leader {
             self.fail_forwarded_reads();
         }
         self.out.ready.role_changed = before != (self.role(), self.leader, self.out.term);
@@ -162,7 +166,7 @@ impl Raft {
     pub fn deadline(&self) -> Duration {
         let next = match &self.role {
             RoleState::Leader(leadership) => leadership.heartbeat_at,
-            _ if self.may_campaign() => self.deadline,
+            _ if self.may_campaign() => self.election_deadline,
             _ => Duration::MAX,
         };
         next.min(self.last_tick_at + self.tick_interval())
@@ -199,12 +203,12 @@ impl Raft {
     /// The resources in use, for comparison with the limits in [`Config`].
     pub fn usage(&self) -> Usage {
         let mut usage = Usage {
-            reads_waiting: self.forwarding.waiting(),
+            reads_waiting: self.forwarded_reads.waiting(),
             ..Usage::default()
         };
         if let RoleState::Leader(leadership) = &self.role {
             usage.reads_waiting += leadership.reads_waiting();
-            usage.snapshot_bytes = leadership.snapshot.as_ref().map_or(0, |i| i.data.len());
+            usage.snapshot_bytes = leadership.snapshot_bytes();
             for progress in leadership.progress.values() {
                 let (messages, bytes) = progress.inflight();
                 usage.inflight_messages = usage.inflight_messages.max(messages);
@@ -286,7 +290,7 @@ impl Raft {
             "a term has one leader"
         );
         assert!(
-            self.leader.is_none_or(|known| known == leader),
+            self.leader.is_none_or(|current| current == leader),
             "a term has one leader"
         );
         if self.now < self.ignore_leader_until {
@@ -297,9 +301,8 @@ impl Raft {
         self.leader_heard_at = self.now;
         self.leader_pause = Duration::ZERO;
         self.reset_election_timer();
-        if self.incoming.as_ref().is_some_and(|i| i.from != leader) {
-            self.incoming = None;
-        }
+        self.incoming_snapshot
+            .take_if(|incoming| incoming.from != leader);
     }
 
     fn on_tick(&mut self) {
@@ -310,7 +313,7 @@ impl Raft {
         if self.leader.is_some() && !self.has_live_leader() {
             self.leader = None;
         }
-        if self.now >= self.deadline && self.may_campaign() {
+        if self.now >= self.election_deadline && self.may_campaign() {
             self.start_pre_vote();
         }
         self.retry_forwarded_reads();
@@ -435,10 +438,10 @@ impl Raft {
             self.step_down_if_removed();
         }
         self.log.drain_committed(&mut self.out.ready.committed);
-        self.compact();
+        self.compact_and_count();
     }
 
-    fn compact(&mut self) {
+    fn compact_and_count(&mut self) {
         let before = self.log.base();
         self.compact_log();
         self.counters.compactions += u64::from(self.log.base() > before);
@@ -456,8 +459,8 @@ impl Raft {
         };
         let floor = leadership.lowest_needed_index(self.config.election_timeout, self.now);
         self.log.compact(entries, bytes, floor);
-        let snapshot = leadership.snapshot.as_ref().map_or(0, |i| i.data.len());
-        let bytes = bytes.saturating_mul(LAGGING_LOG_BYTES_FACTOR) + snapshot;
+        // Entries for lagging members are kept only up to a larger limit.
+        let bytes = bytes.saturating_mul(LAGGING_LOG_BYTES_FACTOR) + leadership.snapshot_bytes();
         self.log.compact(usize::MAX, bytes, applied);
     }
 }

@@ -6,33 +6,33 @@ use std::time::Duration;
 
 use super::types::{Index, PeerId, Tag};
 
-/// Reads that wait for a read index.
+/// The reads that wait on the leader for a read index.
 #[derive(Clone, Debug, Default)]
-pub struct Readers {
+pub struct WaitingReads {
     /// Reads that were requested on the leader itself.
     pub own: Vec<Tag>,
-    /// The newest batch of each follower. A follower has only one batch in progress and may repeat its request. So a
-    /// newer batch replaces an older one, and a repeated request is answered once.
+    /// The number of each follower's newest batch of reads. A follower has only one batch in progress and may repeat
+    /// its request. So a newer batch replaces an older one, and a repeated request is answered once.
     pub batches: BTreeMap<PeerId, u64>,
 }
 
 /// A read round in progress. In a round, the leader confirms with a quorum that it is still the leader.
 #[derive(Clone, Debug)]
-pub struct Round {
+pub struct ReadRound {
     /// The round's number. The round ends when a quorum has replied with this number or a higher one.
     pub number: u64,
     /// The commit index when the round began.
     pub index: Index,
     /// The reads that this round answers.
-    pub readers: Readers,
+    pub reads: WaitingReads,
 }
 
 /// A follower's reads that wait for the leader.
 #[derive(Clone, Debug, Default)]
-pub struct Forwarding {
+pub struct ForwardedReads {
     /// The number of the newest batch.
     pub batch: u64,
-    /// Reads for the next batch.
+    /// The reads that will be sent in the next batch.
     pub waiting: Vec<Tag>,
     /// The batch that the leader has not answered yet.
     pub sent_batch: Option<SentBatch>,
@@ -49,7 +49,7 @@ pub struct SentBatch {
     pub last_sent_at: Duration,
 }
 
-impl Forwarding {
+impl ForwardedReads {
     /// Number of reads that wait, whether or not the leader has been asked.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
@@ -60,7 +60,7 @@ impl Forwarding {
     }
 }
 
-impl Readers {
+impl WaitingReads {
     /// Number of the leader's own reads plus number of the followers' batches.
     pub(super) fn len(&self) -> usize {
         self.own.len() + self.batches.len()

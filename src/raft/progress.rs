@@ -23,25 +23,25 @@ pub enum State {
     /// The logs match up to `matched`. Appends are sent without waiting for answers, as far as [`Progress::window`] allows.
     Replicate,
     /// The next entry that the member needs is no longer in the log, so it receives a snapshot.
-    Snapshot(Transfer),
+    Snapshot(SnapshotTransfer),
 }
 
-/// A snapshot being sent to one member, in pieces of `Config::snapshot_chunk_bytes`. An empty snapshot is one empty
-/// piece.
+/// A snapshot being sent to one member, in chunks of `Config::snapshot_chunk_bytes`. An empty snapshot is one empty
+/// chunk.
 ///
-/// Invariant: `acked ≤ sent`, both counted in pieces.
+/// Invariant: `acked ≤ sent`, both counted in chunks.
 #[derive(Clone, Debug)]
-pub struct Transfer {
+pub struct SnapshotTransfer {
     /// The snapshot. `None` until the state machine provides one, and again after the member was silent for a long time.
     pub snapshot: Option<Arc<Snapshot>>,
-    /// Pieces that the member has received without a gap.
+    /// Chunks that the member has received without a gap.
     pub acked: u64,
-    /// Pieces sent.
+    /// Chunks sent.
     pub sent: u64,
-    /// The number of pieces that the member last reported, which may be less than `acked`. After a silence, the transfer
-    /// resumes from this piece.
+    /// The number of chunks that the member last reported, which may be less than `acked`. After a silence, the
+    /// transfer resumes from this chunk.
     pub reported: u64,
-    /// When `acked` last grew, or when the pieces after it were last assumed lost.
+    /// When `acked` last grew, or when the chunks after it were last assumed lost.
     pub progressed_at: Duration,
 }
 
@@ -69,6 +69,7 @@ pub struct Progress {
     gone_at: Option<Duration>,
     /// How entries are sent.
     pub state: State,
+    /// The last index and the size in bytes of each append that is not acknowledged yet.
     inflight: VecDeque<(Index, usize)>,
     inflight_bytes: usize,
     catch_up: CatchUp,
@@ -78,8 +79,10 @@ pub struct Progress {
 /// round started. A round is *quick* if it takes less than an election timeout.
 #[derive(Clone, Debug)]
 struct CatchUp {
+    /// The index that the member must reach to end the current round.
     target: Index,
     started_at: Duration,
+    /// Since when all rounds have been quick.
     quick_since: Option<Duration>,
 }
 
@@ -119,7 +122,7 @@ impl Progress {
     }
 
     /// How long the current catch-up round has taken, without the leader's pause.
-    fn round_time(&self, now: Duration) -> Duration {
+    fn catch_up_round_time(&self, now: Duration) -> Duration {
         now.saturating_sub(self.catch_up.started_at.max(self.paused_until))
     }
 
@@ -128,17 +131,17 @@ impl Progress {
         (self.inflight.len(), self.inflight_bytes)
     }
 
-    /// Bytes of entries that may be sent now, or none if the member must answer first.
+    /// How many bytes of entries may be sent now, or `None` if the member must answer first.
     pub fn window(&self, config: &Config) -> Option<usize> {
         match self.state {
             State::Probe { sent: false } => Some(config.append_bytes_max),
             State::Probe { sent: true } | State::Snapshot(_) => None,
             State::Replicate => {
-                let left = config
+                let free_bytes = config
                     .inflight_bytes_max
                     .saturating_sub(self.inflight_bytes);
-                (left > 0 && self.inflight.len() < config.inflight_messages_max)
-                    .then_some(left.min(config.append_bytes_max))
+                (free_bytes > 0 && self.inflight.len() < config.inflight_messages_max)
+                    .then_some(free_bytes.min(config.append_bytes_max))
             }
         }
     }
@@ -214,13 +217,13 @@ impl Progress {
 
     /// Starts to wait for a snapshot.
     pub fn await_snapshot(&mut self, now: Duration) {
-        self.reset_state(State::Snapshot(Transfer::new(now)));
+        self.reset_state(State::Snapshot(SnapshotTransfer::new(now)));
     }
 
     /// True if the member's catch-up rounds have taken less than `round_timeout` for at least 1 s, including the current
     /// round.
     pub fn caught_up(&self, round_timeout: Duration, now: Duration) -> bool {
-        self.round_time(now) < round_timeout
+        self.catch_up_round_time(now) < round_timeout
             && self
                 .catch_up
                 .quick_since
@@ -229,7 +232,7 @@ impl Progress {
 
     /// Ends the series of quick rounds if the current round takes too long.
     pub fn on_tick(&mut self, round_timeout: Duration, now: Duration) {
-        if self.round_time(now) >= round_timeout {
+        if self.catch_up_round_time(now) >= round_timeout {
             self.catch_up.quick_since = None;
         }
     }
@@ -237,7 +240,7 @@ impl Progress {
     /// The progress as shown in [`super::Status`].
     pub fn report(&self, config: &Config, now: Duration) -> PeerProgress {
         let snapshot = match &self.state {
-            State::Snapshot(Transfer {
+            State::Snapshot(SnapshotTransfer {
                 snapshot: Some(snapshot),
                 sent,
                 ..
@@ -297,7 +300,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn replicating() -> Progress {
+    fn replicating_progress() -> Progress {
         let mut progress = Progress::new(10, at(0));
         progress.on_matched(10, 0, 10, at(0));
         progress
@@ -311,7 +314,7 @@ mod tests {
             append_bytes_max: 80,
             ..Config::default()
         };
-        let mut progress = replicating();
+        let mut progress = replicating_progress();
         assert_eq!(progress.window(&config), Some(80));
         progress.on_sent(11, 70);
         assert_eq!(
@@ -333,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_refusal_restarts_sending_after_the_matched_index() {
-        let mut progress = replicating();
+        let mut progress = replicating_progress();
         progress.on_sent(11, 1);
         progress.on_sent(12, 1);
         assert!(!progress.on_refused(10, 5), "the refusal is outdated");
@@ -348,7 +351,10 @@ mod tests {
         assert!(!progress.on_refused(7, 3));
         assert!(progress.on_refused(10, 3));
         assert_eq!(progress.next, 4);
-        assert!(progress.on_refused(3, 9), "a wrong hint still moves back");
+        assert!(
+            progress.on_refused(3, 9),
+            "`next` should move back even if the hint is too high"
+        );
         assert_eq!(progress.next, 3);
         assert!(!progress.on_matched(0, 0, 10, at(0)));
         assert!(matches!(progress.state, State::Probe { .. }));
@@ -357,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_gone_until_a_message_arrives_that_cannot_be_a_delayed_one() {
+    fn a_member_counts_as_gone_until_it_is_heard_a_heartbeat_after_the_report() {
         const HEARTBEAT: Duration = Duration::from_millis(50);
         let mut progress = Progress::new(10, at(0));
         assert!(!progress.is_gone(HEARTBEAT));
@@ -374,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_member_is_caught_up_after_one_second_of_quick_rounds() {
-        let mut progress = replicating();
+        let mut progress = replicating_progress();
         progress.on_matched(11, 0, 11, at(0));
         for millis in (50..=950).step_by(50) {
             progress.on_tick(ROUND_TIMEOUT, at(millis));
@@ -385,7 +391,7 @@ mod tests {
         assert!(progress.caught_up(ROUND_TIMEOUT, at(1_000)));
         assert!(
             !progress.caught_up(ROUND_TIMEOUT, at(1_500)),
-            "silent too long"
+            "the current round has taken too long"
         );
         progress.on_tick(ROUND_TIMEOUT, at(1_500));
         progress.on_matched(11, 0, 11, at(1_510));

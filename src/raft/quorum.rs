@@ -9,18 +9,18 @@ use super::types::{Configuration, Index, PeerId};
 
 /// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tally {
+pub enum VoteResult {
     /// A quorum voted yes.
     Won,
     /// A quorum of yes votes is no longer possible.
     Lost,
     /// Not decided yet.
-    Open,
+    Pending,
 }
 
-/// How many votes are a majority among `voters` voters.
-pub fn majority(voters: usize) -> usize {
-    voters / 2 + 1
+/// The smallest number of votes that is a majority of `voter_count` voters.
+pub fn majority(voter_count: usize) -> usize {
+    voter_count / 2 + 1
 }
 
 impl Configuration {
@@ -39,7 +39,7 @@ impl Configuration {
         !self.outgoing.is_empty()
     }
 
-    /// Every member, in order.
+    /// Every member, ordered by id.
     pub fn members(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.contacts.keys().copied()
     }
@@ -52,22 +52,22 @@ impl Configuration {
 
     /// The highest index that a quorum has reached. `matched` gives the index of each voter.
     pub fn quorum_index(&self, matched: impl Fn(PeerId) -> Index) -> Index {
-        let quorum_index = quorum_index(&self.voters, &matched);
+        let index = majority_index(&self.voters, &matched);
         if self.outgoing.is_empty() {
-            quorum_index
+            index
         } else {
-            quorum_index.min(self::quorum_index(&self.outgoing, &matched))
+            index.min(majority_index(&self.outgoing, &matched))
         }
     }
 
-    /// The state of the election, given the answers so far.
-    pub fn tally(&self, answers: &BTreeMap<PeerId, bool>) -> Tally {
+    /// The state of the election, given the answers so far (`true` for a granted vote).
+    pub fn tally(&self, answers: &BTreeMap<PeerId, bool>) -> VoteResult {
         if self.is_quorum(|peer| answers.get(&peer) == Some(&true)) {
-            Tally::Won
+            VoteResult::Won
         } else if self.is_quorum(|peer| answers.get(&peer) != Some(&false)) {
-            Tally::Open
+            VoteResult::Pending
         } else {
-            Tally::Lost
+            VoteResult::Lost
         }
     }
 }
@@ -78,7 +78,7 @@ fn has_majority(voters: &BTreeSet<PeerId>, said_yes: impl Fn(PeerId) -> bool) ->
 
 /// The highest index that a majority of these voters has reached. The algorithm allocates nothing. It takes quadratic
 /// time, which is fine for 3 or 5 voters.
-fn quorum_index(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) -> Index {
+fn majority_index(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) -> Index {
     voters
         .iter()
         .map(|peer| matched(*peer))
@@ -91,14 +91,14 @@ fn quorum_index(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) ->
 mod tests {
     use super::*;
 
-    fn set(peers: &[u64]) -> BTreeSet<PeerId> {
+    fn peer_set(peers: &[u64]) -> BTreeSet<PeerId> {
         peers.iter().map(|peer| PeerId(*peer)).collect()
     }
 
     fn configuration(voters: &[u64], outgoing: &[u64]) -> Configuration {
         Configuration {
-            voters: set(voters),
-            outgoing: set(outgoing),
+            voters: peer_set(voters),
+            outgoing: peer_set(outgoing),
             ..Configuration::default()
         }
     }
@@ -141,15 +141,19 @@ mod tests {
     }
 
     #[test]
-    fn tally_is_open_until_decided() {
+    fn an_election_is_pending_until_it_is_won_or_lost() {
         let simple = configuration(&[1, 2, 3], &[]);
-        let answers = |answers: &[(u64, bool)]| {
-            simple.tally(&answers.iter().map(|(p, a)| (PeerId(*p), *a)).collect())
+        let tally = |answers: &[(u64, bool)]| {
+            let answers = answers.iter().map(|&(id, granted)| (PeerId(id), granted));
+            simple.tally(&answers.collect())
         };
-        assert_eq!(answers(&[(1, true)]), Tally::Open);
-        assert_eq!(answers(&[(1, true), (2, false)]), Tally::Open);
-        assert_eq!(answers(&[(1, true), (2, false), (3, true)]), Tally::Won);
-        assert_eq!(answers(&[(1, true), (2, false), (3, false)]), Tally::Lost);
-        assert_eq!(answers(&[(1, true), (9, true)]), Tally::Open);
+        assert_eq!(tally(&[(1, true)]), VoteResult::Pending);
+        assert_eq!(tally(&[(1, true), (2, false)]), VoteResult::Pending);
+        assert_eq!(tally(&[(1, true), (2, false), (3, true)]), VoteResult::Won);
+        assert_eq!(
+            tally(&[(1, true), (2, false), (3, false)]),
+            VoteResult::Lost
+        );
+        assert_eq!(tally(&[(1, true), (9, true)]), VoteResult::Pending);
     }
 }

@@ -9,7 +9,7 @@
 
 use super::message::Message;
 use super::node::{Raft, RoleState};
-use super::pending_reads::{Round, SentBatch};
+use super::pending_reads::{ReadRound, SentBatch};
 use super::types::{Index, PeerId, Rejected, Tag};
 
 /// The maximum number of reads that wait for a round or for the leader's answer. Further reads are refused. This many
@@ -17,30 +17,33 @@ use super::types::{Index, PeerId, Rejected, Tag};
 const READS_WAITING_MAX: usize = 65_536;
 
 impl Raft {
+    /// Queues a read. A leader queues it for the next round, and a follower for its next batch to the leader. Refuses
+    /// the read if the queue is full or no leader is known.
     pub(super) fn on_read(&mut self, tag: Tag) {
-        let waiting = match &mut self.role {
-            RoleState::Leader(leadership) if leadership.readers.own.len() < READS_WAITING_MAX => {
-                return leadership.readers.own.push(tag);
+        let waiting_count = match &mut self.role {
+            RoleState::Leader(leadership) if leadership.reads.own.len() < READS_WAITING_MAX => {
+                return leadership.reads.own.push(tag);
             }
-            RoleState::Leader(_) => READS_WAITING_MAX,
-            _ => self.forwarding.waiting.len(),
+            RoleState::Leader(_) => READS_WAITING_MAX, // the leader's queue is full
+            _ => self.forwarded_reads.waiting.len(),
         };
-        if waiting >= READS_WAITING_MAX {
+        if waiting_count >= READS_WAITING_MAX {
             return self.out.ready.reads.push((tag, Err(Rejected::Overloaded)));
         }
         if self.leader.is_none() {
             let refusal = self.not_leader();
             return self.out.ready.reads.push((tag, Err(refusal)));
         }
-        self.forwarding.waiting.push(tag);
+        self.forwarded_reads.waiting.push(tag);
         self.forward_reads();
     }
 
+    /// Queues a follower's batch for the next round. If this peer is not the leader, answers without an index.
     pub(super) fn on_forwarded_read(&mut self, from: PeerId, batch: u64) {
         match &mut self.role {
             RoleState::Leader(leadership) => {
-                let newest = leadership.readers.batches.entry(from).or_default();
-                *newest = batch.max(*newest);
+                let newest_batch = leadership.reads.batches.entry(from).or_default();
+                *newest_batch = batch.max(*newest_batch);
             }
             _ => self
                 .out
@@ -48,11 +51,12 @@ impl Raft {
         }
     }
 
+    /// Answers the reads of the batch that was sent to the leader. `index` is `None` if that peer is not the leader.
     pub(super) fn on_read_reply(&mut self, batch: u64, index: Option<Index>) {
-        if batch != self.forwarding.batch {
+        if batch != self.forwarded_reads.batch {
             return;
         }
-        let Some(sent_batch) = self.forwarding.sent_batch.take() else {
+        let Some(sent_batch) = self.forwarded_reads.sent_batch.take() else {
             return;
         };
         let answer = index.ok_or_else(|| self.not_leader());
@@ -64,7 +68,7 @@ impl Raft {
     /// Asks the leader again if it has not answered within a heartbeat. After an election timeout the reads fail.
     pub(super) fn retry_forwarded_reads(&mut self) {
         let (now, leader) = (self.now, self.leader);
-        let Some(sent_batch) = &mut self.forwarding.sent_batch else {
+        let Some(sent_batch) = &mut self.forwarded_reads.sent_batch else {
             return;
         };
         if now.saturating_sub(sent_batch.first_sent_at) >= self.config.election_timeout {
@@ -73,7 +77,7 @@ impl Raft {
             && now.saturating_sub(sent_batch.last_sent_at) >= self.config.heartbeat
         {
             sent_batch.last_sent_at = now;
-            let batch = self.forwarding.batch;
+            let batch = self.forwarded_reads.batch;
             self.out.send(leader, Message::Read { batch });
         }
     }
@@ -81,8 +85,8 @@ impl Raft {
     /// Fails all forwarded reads, because the leader has changed or does not answer.
     pub(super) fn fail_forwarded_reads(&mut self) {
         let refusal = self.not_leader();
-        let sent_batch = self.forwarding.sent_batch.take();
-        let waiting = std::mem::take(&mut self.forwarding.waiting);
+        let sent_batch = self.forwarded_reads.sent_batch.take();
+        let waiting = std::mem::take(&mut self.forwarded_reads.waiting);
         let tags = sent_batch
             .into_iter()
             .flat_map(|sent_batch| sent_batch.tags);
@@ -97,11 +101,8 @@ impl Raft {
         let Some(leadership) = self.leadership() else {
             return;
         };
-        let current_reads = leadership
-            .current_round
-            .take()
-            .map(|round| round.readers.own);
-        let queued_reads = std::mem::take(&mut leadership.readers).own;
+        let current_reads = leadership.current_round.take().map(|round| round.reads.own);
+        let queued_reads = std::mem::take(&mut leadership.reads).own;
         for tag in current_reads.into_iter().flatten().chain(queued_reads) {
             let refusal = Rejected::NotLeader { leader: None };
             self.out.ready.reads.push((tag, Err(refusal)));
@@ -118,6 +119,7 @@ impl Raft {
         }
     }
 
+    /// Begins a round if reads are waiting and no round is in progress. Returns whether a round began.
     fn begin_round(&mut self) -> bool {
         let commit = self.log.commit();
         let RoleState::Leader(leadership) = &mut self.role else {
@@ -125,21 +127,22 @@ impl Raft {
         };
         // A new leader knows what is committed only after it has committed an entry of its own term.
         if leadership.current_round.is_some()
-            || leadership.readers.len() == 0
+            || leadership.reads.len() == 0
             || commit < leadership.first_index
         {
             return false;
         }
         leadership.round += 1;
-        leadership.current_round = Some(Round {
+        leadership.current_round = Some(ReadRound {
             number: leadership.round,
             index: commit,
-            readers: std::mem::take(&mut leadership.readers),
+            reads: std::mem::take(&mut leadership.reads),
         });
         self.counters.read_rounds += 1;
         true
     }
 
+    /// Answers the reads of the current round, if a quorum has repeated the round's number.
     fn finish_round(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -151,32 +154,33 @@ impl Raft {
         if !leadership.is_quorum(configuration, id, |peer| peer.round >= round.number) {
             return;
         }
-        let Some(Round { index, readers, .. }) = leadership.current_round.take() else {
+        let Some(ReadRound { index, reads, .. }) = leadership.current_round.take() else {
             return;
         };
-        for tag in readers.own {
+        for tag in reads.own {
             self.out.ready.reads.push((tag, Ok(index)));
         }
-        for (peer, batch) in readers.batches {
+        for (peer, batch) in reads.batches {
             let index = Some(index);
             self.out.send(peer, Message::ReadReply { batch, index });
         }
     }
 
+    /// Sends the waiting reads to the leader as one batch, unless an earlier batch is still unanswered.
     fn forward_reads(&mut self) {
         let Some(leader) = self.leader else {
             return;
         };
-        if self.forwarding.sent_batch.is_some() || self.forwarding.waiting.is_empty() {
+        if self.forwarded_reads.sent_batch.is_some() || self.forwarded_reads.waiting.is_empty() {
             return;
         }
-        self.forwarding.batch += 1;
-        self.forwarding.sent_batch = Some(SentBatch {
-            tags: std::mem::take(&mut self.forwarding.waiting),
+        self.forwarded_reads.batch += 1;
+        self.forwarded_reads.sent_batch = Some(SentBatch {
+            tags: std::mem::take(&mut self.forwarded_reads.waiting),
             first_sent_at: self.now,
             last_sent_at: self.now,
         });
-        let batch = self.forwarding.batch;
+        let batch = self.forwarded_reads.batch;
         self.out.send(leader, Message::Read { batch });
     }
 }

@@ -18,8 +18,8 @@
 //! **Why an epoch has only one winner.** Assume that two peers, W and V, both start p. Before W started p, every
 //! member in W's plan that was not proven dead had promised (p, W), including W itself. There are two cases:
 //! - V is a member of the newest configuration in W's plan. V was not dead, because V started p. So V had promised
-//!   (p, W) as well as (p, V). But a peer promises an epoch to one winner only. ("Why epoch g is over" covers
-//!   configurations that were made without these members.)
+//!   (p, W) as well as (p, V). But a peer promises an epoch to one winner only. (For a newer configuration that W's
+//!   plan does not know, see "Why epoch g is over".)
 //! - That configuration removed V. Then V's plan had a surviving member, which promised (p, V). That member cannot
 //!   also have promised (p, W), even if the member was W itself.
 //!
@@ -29,10 +29,10 @@
 //! the next attempt uses a higher epoch, and may choose a better log.
 //!
 //! **Why epoch g is over.** To commit an entry in g, a leader needs a quorum of some configuration. If the winner's log
-//! has that configuration, all members of the configuration have promised or are dead, so there is no quorum.
-//! Otherwise the configuration is newer. Peers that are now proven dead created it, and the cluster continued without
-//! these survivors. There is only one protection against that case: the coordinator asks every node that it can reach,
-//! and gives up if any node has a leader of this cluster.
+//! has that configuration, all members of the configuration have promised or are dead, so there is no quorum. Otherwise
+//! the configuration is newer than the winner's log. Then peers that are now proven dead created it, and the cluster
+//! continued without these survivors. There is only one protection against that case: the coordinator asks every node
+//! that it can reach, and gives up if any node has a leader of this cluster.
 //!
 //! These guarantees depend on correct evidence. If an operator declares living peers dead, the cluster may split into
 //! two halves that both continue. Once the halves reach each other again, no node follows the lower epoch.
@@ -58,7 +58,7 @@ pub struct Position {
     pub index: Index,
 }
 
-/// A process, as an operator knows it.
+/// Identifies a process in terms that an operator knows: node name, machine and address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessInfo {
     /// The name of its node.
@@ -82,7 +82,7 @@ pub struct RaftSummary {
     pub hears_leader: bool,
     /// Its term.
     pub term: Term,
-    /// How far its log reaches.
+    /// Where its log ends.
     pub position: Position,
     /// The highest index it knows to be committed.
     pub commit: Index,
@@ -117,7 +117,7 @@ pub enum Evidence {
     },
     /// The cloud reports that the member's machine has stopped since the member started.
     Cloud,
-    /// An operator confirms it.
+    /// An operator has declared the member dead.
     Operator,
 }
 
@@ -148,7 +148,7 @@ pub struct MemberReport {
     /// How to reach it; empty if it is dead.
     pub contact: Bytes,
     /// True for a voter, false for a learner.
-    pub votes: bool,
+    pub is_voter: bool,
     /// Whether it survived.
     pub state: MemberState,
 }
@@ -172,7 +172,7 @@ pub struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// The survivors, in order.
+    /// The survivors, ordered by id.
     pub fn survivors(&self) -> impl Iterator<Item = (PeerId, &MemberReport, &RaftSummary)> {
         self.members
             .iter()
@@ -182,7 +182,8 @@ impl RecoveryPlan {
             })
     }
 
-    /// Identifies everything that the operator confirms; a different plan has a different token.
+    /// A text that identifies this plan, so that the operator can confirm exactly this plan. A different plan has a
+    /// different token.
     pub fn token(&self) -> String {
         let Position { term, index, .. } = self.position;
         let mut token = format!("{}-{}-{term}-{index}", self.epoch, self.winner);
@@ -228,13 +229,13 @@ pub enum RecoveryRefused {
     },
     /// Another recovery is in progress.
     #[error("{name} is already coordinating a recovery; wait until it succeeds or fails")]
-    UnderWay {
+    AlreadyInProgress {
         /// The node that coordinates it.
         name: String,
     },
     /// A member that was declared dead answers.
     #[error("{name} was said to be dead, but it answers; leave it out of --dead")]
-    SaidDeadAnswers {
+    DeclaredDeadButAnswers {
         /// Its name.
         name: String,
     },
@@ -269,8 +270,9 @@ pub enum RecoveryRefused {
 
 /// Makes a plan from the nodes' reports.
 ///
+/// - `own_id` is the peer that coordinates the recovery.
 /// - `reports` has the reports, keyed by the queried address.
-/// - `processes` has every member that the reports name.
+/// - `processes` has the process of every member that the reports name.
 /// - `gone_in_cloud` has the members that the cloud reports as gone.
 /// - `declared_dead` has the names that the operator declared dead.
 pub fn plan_recovery(
@@ -280,10 +282,10 @@ pub fn plan_recovery(
     gone_in_cloud: &BTreeSet<PeerId>,
     declared_dead: &BTreeSet<String>,
 ) -> Result<RecoveryPlan, RecoveryRefused> {
-    let mut own_summary = reports.values().filter(|report| report.id == own_id);
-    let own_summary = own_summary.find_map(|report| report.summary.as_ref());
+    let mut own_reports = reports.values().filter(|report| report.id == own_id);
+    let own_summary = own_reports.find_map(|report| report.summary.as_ref());
     let cluster = own_summary.ok_or(RecoveryRefused::NoReplica)?.cluster.id;
-    let evaluation = Evaluation {
+    let planner = Planner {
         own_id,
         reports,
         processes,
@@ -295,11 +297,12 @@ pub fn plan_recovery(
             .filter(|(_, summary)| summary.cluster.id == cluster)
             .collect(),
     };
-    evaluation.ensure_no_leader_or_recovery()?;
-    evaluation.plan()
+    planner.ensure_no_leader_or_recovery()?;
+    planner.plan()
 }
 
-struct Evaluation<'a> {
+/// The inputs of [`plan_recovery`].
+struct Planner<'a> {
     own_id: PeerId,
     reports: &'a BTreeMap<String, RecoveryReport>,
     processes: &'a BTreeMap<PeerId, ProcessInfo>,
@@ -309,7 +312,7 @@ struct Evaluation<'a> {
     summaries: Vec<(&'a RecoveryReport, &'a RaftSummary)>,
 }
 
-impl Evaluation<'_> {
+impl Planner<'_> {
     /// Checks that there is no leader and no other recovery.
     fn ensure_no_leader_or_recovery(&self) -> Result<(), RecoveryRefused> {
         for (report, summary) in &self.summaries {
@@ -319,7 +322,7 @@ impl Evaluation<'_> {
                 return Err(RecoveryRefused::LeaderLives { name, epoch });
             }
             if report.recovers {
-                return Err(RecoveryRefused::UnderWay { name });
+                return Err(RecoveryRefused::AlreadyInProgress { name });
             }
         }
         Ok(())
@@ -328,36 +331,36 @@ impl Evaluation<'_> {
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
         // Find the most complete log. It has every committed entry that any reported log has, because elections compare
         // logs in the same way. So this log's configuration is the newest committed configuration, or a later one.
-        let newest = self.summaries.iter();
-        let newest = newest.max_by_key(|(_, summary)| summary.position);
-        let (report, newest) = newest.ok_or(RecoveryRefused::NoReplica)?;
-        let configuration = &newest.configuration;
-        if newest.position.index == 0 {
+        let reported = self.summaries.iter();
+        let most_complete = reported.max_by_key(|(_, summary)| summary.position);
+        let (report, best_summary) = most_complete.ok_or(RecoveryRefused::NoReplica)?;
+        let configuration = &best_summary.configuration;
+        if best_summary.position.index == 0 {
             return Err(RecoveryRefused::NoState);
         }
         self.ensure_majority_is_lost(configuration)?;
         self.check_declared_dead(configuration)?;
         let mut members = self.members(configuration)?;
-        let survivors = members.values().filter_map(|member| match &member.state {
+        let member_positions = members.values().filter_map(|member| match &member.state {
             MemberState::Survives(summary) => Some(summary.position),
             MemberState::Dead(_) => None,
         });
         // Add the peer with the most complete log if it was removed, but only if some member survives. That member
         // promises to one winner only. Without such a member, two removed peers could both start an epoch.
-        if survivors
-            .max()
-            .is_some_and(|reached| reached < newest.position)
-        {
-            members.insert(report.id, survivor(report, newest, false));
+        let best_member_position = member_positions.max();
+        if best_member_position.is_some_and(|position| position < best_summary.position) {
+            let is_voter = false;
+            members.insert(report.id, surviving_member(report, best_summary, is_voter));
         }
-        let name = || self.name(self.own_id);
         if !members.contains_key(&self.own_id) {
-            return Err(RecoveryRefused::NotMember { name: name() });
+            let name = self.name(self.own_id);
+            return Err(RecoveryRefused::NotMember { name });
         }
+        // The most complete log wins. Among equal logs a voter wins, and then the highest id.
         let survivors = members
             .iter()
             .filter_map(|(id, member)| match &member.state {
-                MemberState::Survives(summary) => Some((summary.position, member.votes, *id)),
+                MemberState::Survives(summary) => Some((summary.position, member.is_voter, *id)),
                 MemberState::Dead(_) => None,
             });
         let (position, _, winner) = survivors.max().ok_or(RecoveryRefused::NoState)?;
@@ -365,13 +368,13 @@ impl Evaluation<'_> {
             return Err(RecoveryRefused::NoState);
         }
         let summaries = || self.summaries.iter().map(|(_, summary)| *summary);
-        let promised = summaries().map(|summary| summary.promised.max(summary.cluster.epoch));
+        let used_epochs = summaries().map(|summary| summary.promised.max(summary.cluster.epoch));
         Ok(RecoveryPlan {
             from: ClusterId {
-                id: newest.cluster.id,
-                epoch: newest.position.epoch,
+                id: best_summary.cluster.id,
+                epoch: best_summary.position.epoch,
             },
-            epoch: promised.max().unwrap_or_default().saturating_add(1),
+            epoch: used_epochs.max().unwrap_or_default().saturating_add(1),
             winner,
             position,
             term: summaries()
@@ -387,6 +390,7 @@ impl Evaluation<'_> {
         found.next().map(|(_, summary)| *summary)
     }
 
+    /// The name of a peer's node, or the peer's id if the name is unknown.
     fn name(&self, id: PeerId) -> String {
         let process = self.processes.get(&id);
         process.map_or_else(|| id.to_string(), |process| process.name.clone())
@@ -418,7 +422,7 @@ impl Evaluation<'_> {
                 return Err(RecoveryRefused::UnknownName { name });
             }
             if members.iter().any(|id| self.summary(*id).is_some()) {
-                return Err(RecoveryRefused::SaidDeadAnswers { name });
+                return Err(RecoveryRefused::DeclaredDeadButAnswers { name });
             }
         }
         Ok(())
@@ -431,11 +435,11 @@ impl Evaluation<'_> {
     ) -> Result<BTreeMap<PeerId, MemberReport>, RecoveryRefused> {
         let (mut members, mut silent_members) = (BTreeMap::new(), Vec::new());
         for id in configuration.members() {
-            let votes = configuration.is_voter(id);
+            let is_voter = configuration.is_voter(id);
             if let Some((report, summary)) =
                 self.summaries.iter().find(|(report, _)| report.id == id)
             {
-                members.insert(id, survivor(report, summary, votes));
+                members.insert(id, surviving_member(report, summary, is_voter));
                 continue;
             }
             match self.evidence_of_death(id).map(MemberState::Dead) {
@@ -448,13 +452,14 @@ impl Evaluation<'_> {
                     let member = MemberReport {
                         process,
                         contact: Bytes::new(),
-                        votes,
+                        is_voter,
                         state,
                     };
                     members.insert(id, member);
                 }
                 None => {
-                    silent_members.push((self.name(id), if votes { "voter" } else { "standby" }));
+                    silent_members
+                        .push((self.name(id), if is_voter { "voter" } else { "standby" }));
                 }
             }
         }
@@ -469,7 +474,7 @@ impl Evaluation<'_> {
         }
     }
 
-    /// The evidence that a member which does not answer is dead.
+    /// Looks for evidence that a silent member is dead.
     fn evidence_of_death(&self, id: PeerId) -> Option<Evidence> {
         // Cloned machines share a machine id, and a name may be used twice by mistake. So a new process counts as the
         // member's replacement only if name, machine and address are all the same.
@@ -489,11 +494,15 @@ impl Evaluation<'_> {
     }
 }
 
-fn survivor(report: &RecoveryReport, summary: &RaftSummary, votes: bool) -> MemberReport {
+fn surviving_member(
+    report: &RecoveryReport,
+    summary: &RaftSummary,
+    is_voter: bool,
+) -> MemberReport {
     MemberReport {
         process: report.process.clone(),
         contact: report.contact.clone(),
-        votes,
+        is_voter,
         state: MemberState::Survives(summary.clone()),
     }
 }

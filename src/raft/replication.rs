@@ -19,7 +19,8 @@ use super::progress::{Progress, State};
 use super::types::{Config, Entry, Index, Payload, PeerId, Rejected, Term};
 
 impl Raft {
-    /// Appends the payloads as one batch with consecutive indexes, or returns the reason why they are rejected.
+    /// Appends the payloads as one batch with consecutive indexes, and returns the first index and the term. Otherwise
+    /// returns the reason why the payloads are rejected.
     pub(super) fn propose(&mut self, payloads: Vec<Bytes>) -> Result<(Index, Term), Rejected> {
         let RoleState::Leader(leadership) = &self.role else {
             return Err(self.not_leader());
@@ -27,10 +28,12 @@ impl Raft {
         if leadership.transfer.is_some() {
             return Err(Rejected::Transferring);
         }
-        let waiting = self.log.uncommitted_bytes();
-        let bytes: usize = payloads.iter().map(Bytes::len).sum();
+        let uncommitted_bytes = self.log.uncommitted_bytes();
+        let batch_bytes: usize = payloads.iter().map(Bytes::len).sum();
         // A batch above the limit is accepted if no entry is uncommitted. Otherwise the batch could never be accepted.
-        if waiting > 0 && waiting + bytes > self.config.uncommitted_bytes_max {
+        if uncommitted_bytes > 0
+            && uncommitted_bytes + batch_bytes > self.config.uncommitted_bytes_max
+        {
             return Err(Rejected::Overloaded);
         }
         let first = self.log.last() + 1;
@@ -52,13 +55,15 @@ impl Raft {
         });
     }
 
-    /// Sends heartbeats if they are due. A probe without an answer is repeated.
+    /// Sends heartbeats if they are due. Also repeats unanswered probes. A probe is an append that searches for the
+    /// index where a member's log matches.
     pub(super) fn send_heartbeats_if_due(&mut self) {
-        let next = self.now + self.config.heartbeat;
+        let next_heartbeat_at = self.now + self.config.heartbeat;
         match &mut self.role {
             RoleState::Leader(leadership) if leadership.heartbeat_at <= self.now => {
-                leadership.heartbeat_at = next;
+                leadership.heartbeat_at = next_heartbeat_at;
                 if let Some(transfer) = &mut leadership.transfer {
+                    // Repeat `TimeoutNow`, which may have been lost.
                     transfer.is_timeout_now_sent = false;
                 }
             }
@@ -167,7 +172,8 @@ impl Raft {
         }
     }
 
-    /// Records a message from a member in this term.
+    /// Records that a member has replied in this term, and which read round it confirmed. Returns the member's
+    /// progress, or `None` if this peer is not the leader or does not know the member.
     pub(super) fn record_reply(&mut self, from: PeerId, round: u64) -> Option<&mut Progress> {
         let now = self.now;
         let progress = self.leadership()?.progress.get_mut(&from)?;
@@ -182,22 +188,25 @@ impl Raft {
         let RoleState::Leader(leadership) = &self.role else {
             return false;
         };
-        let reached = leadership.quorum_index(&self.log, self.out.id);
-        let advances = reached > self.log.commit() && reached >= leadership.first_index;
-        if advances {
-            self.log.commit_to(reached);
+        let replicated_index = leadership.quorum_index(&self.log, self.out.id);
+        let is_advancing =
+            replicated_index > self.log.commit() && replicated_index >= leadership.first_index;
+        if is_advancing {
+            self.log.commit_to(replicated_index);
         }
-        advances
+        is_advancing
     }
 }
 
 impl Leadership {
-    fn quorum_index(&self, log: &Log, id: PeerId) -> Index {
+    fn quorum_index(&self, log: &Log, own_id: PeerId) -> Index {
         log.configuration().quorum_index(|peer| {
-            if peer == id {
+            if peer == own_id {
                 log.last()
             } else {
-                self.progress.get(&peer).map_or(0, |p| p.matched)
+                self.progress
+                    .get(&peer)
+                    .map_or(0, |progress| progress.matched)
             }
         })
     }
@@ -236,9 +245,9 @@ impl MemberSender<'_> {
 
     /// Tells the member which of its entries are now committed.
     ///
-    /// A member that the new configuration removes gets an empty append instead, right after all earlier messages. The
-    /// leader will not wait for a removed member's acknowledgement. Yet the member must learn that its removal is
-    /// committed, or it might start an election.
+    /// A member that the new configuration removes gets an empty append instead of `Committed`. `Committed` covers only
+    /// acknowledged entries, and the leader will not wait for a removed member's acknowledgement. But the member must
+    /// learn that its removal is committed, or it might start an election.
     fn send_committed(&mut self) {
         let commit = self.log.commit();
         if self.progress.commit_sent >= commit || !matches!(self.progress.state, State::Replicate) {
@@ -259,6 +268,7 @@ impl MemberSender<'_> {
     fn retry_unanswered_probe(&mut self) {
         let is_responsive = self.progress.silent_for(self.now) < self.config.election_timeout;
         if let State::Probe { sent } = &mut self.progress.state {
+            // A probe that counts as sent is not sent again.
             *sent = !is_responsive;
         }
     }

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 
 use super::{Configuration, Entry, Envelope, Message, Payload, PeerId};
 
-/// A message with sender, receiver and term.
+/// Formats a message with its sender, receiver and term.
 pub fn envelope(envelope: &Envelope) -> String {
     let (from, to) = (envelope.from.0, envelope.to.0);
-    let body = message(&envelope.message);
+    let body = format_message(&envelope.message);
     format!("n{from}→n{to} t{} {body}", envelope.term)
 }
 
-fn message(message: &Message) -> String {
+fn format_message(message: &Message) -> String {
     match message {
         Message::PreVote { last, last_term } => format!("PreVote {last}@{last_term}"),
         Message::PreVoteReply { term, granted } => format!("PreVoteReply for=t{term} {granted}"),
@@ -32,11 +32,11 @@ fn message(message: &Message) -> String {
             prev_term,
             commit,
             round,
-            entries: sent,
+            entries: appended_entries,
         } => format!(
             "Append after={prev}@{prev_term} commit={commit}{} {}",
             round_suffix(*round),
-            entries(sent)
+            entries(appended_entries)
         ),
         Message::Appended { matched, round } => {
             format!("Appended {matched}{}", round_suffix(*round))
@@ -77,25 +77,25 @@ fn round_suffix(round: u64) -> String {
     }
 }
 
-/// Log entries, in brackets.
+/// Formats log entries, in brackets.
 pub fn entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
-    let texts: Vec<String> = entries.into_iter().map(entry).collect();
+    let texts: Vec<String> = entries.into_iter().map(format_entry).collect();
     format!("[{}]", texts.join(", "))
 }
 
-fn entry(entry: &Entry) -> String {
+fn format_entry(entry: &Entry) -> String {
     let payload = match &entry.payload {
         Payload::Empty => "∅".into(),
         Payload::Command(bytes) => match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(char::is_control) => text.to_owned(),
             _ => format!("{} bytes", bytes.len()),
         },
-        Payload::Configuration(inner) => configuration(inner),
+        Payload::Configuration(new_configuration) => configuration(new_configuration),
     };
     format!("{}@{} {payload}", entry.index, entry.term)
 }
 
-/// Shows the voters and the learners. In a joint configuration, also shows the old voters.
+/// Formats the voters and the learners, and in a joint configuration also the old voters.
 pub fn configuration(configuration: &Configuration) -> String {
     let parts = [
         ("voters", &configuration.voters),
@@ -106,12 +106,12 @@ pub fn configuration(configuration: &Configuration) -> String {
         .iter()
         .filter(|(name, set)| *name == "voters" || !set.is_empty());
     let parts: Vec<String> = parts
-        .map(|(name, set)| format!("{name}={}", peers(set)))
+        .map(|(name, set)| format!("{name}={}", format_peers(set)))
         .collect();
     parts.join(" ")
 }
 
-fn peers(peers: &BTreeSet<PeerId>) -> String {
+fn format_peers(peers: &BTreeSet<PeerId>) -> String {
     let names: Vec<String> = peers.iter().map(|peer| format!("n{}", peer.0)).collect();
     names.join("+")
 }

@@ -1,7 +1,7 @@
 //! Snapshots for members whose next entry is no longer in the leader's log.
 //!
-//! The state machine makes a snapshot when asked (`Ready::snapshot_wanted`). This file sends the snapshot in pieces,
-//! resumes the transfer after a member was silent, and assembles the pieces on the follower. All transfers share one
+//! The state machine makes a snapshot when asked (`Ready::snapshot_wanted`). This file sends the snapshot in chunks,
+//! resumes the transfer after a member was silent, and assembles the chunks on the follower. All transfers share one
 //! copy of the snapshot, which is freed when no member needs it.
 
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::incoming::Incoming;
+use super::incoming::IncomingSnapshot;
 use super::leadership::Leadership;
 use super::message::{Chunk, Message};
 use super::node::{Raft, RoleState};
-use super::progress::{State, Transfer};
+use super::progress::{SnapshotTransfer, State};
 use super::types::{Config, Index, PeerId, Snapshot};
 
 /// If a member is silent for this long, its transfer releases the snapshot's memory.
@@ -30,7 +30,7 @@ impl Raft {
     pub(super) fn on_snapshot_ready(&mut self, index: Index, data: Bytes) {
         assert!(
             index <= self.log.commit(),
-            "nobody has applied what is not committed"
+            "a snapshot should contain only committed entries"
         );
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -47,7 +47,7 @@ impl Raft {
         }
     }
 
-    /// Sends pieces to all members that need a snapshot. Asks the state machine for a snapshot if the leader has none.
+    /// Sends chunks to all members that need a snapshot. Asks the state machine for a snapshot if the leader has none.
     /// Frees the snapshot if no member needs it.
     pub(super) fn send_snapshots(&mut self) {
         let (base, now) = (self.log.base(), self.now);
@@ -61,14 +61,14 @@ impl Raft {
         let mut needs_snapshot = false;
         let mut is_in_use = false;
         for (peer, progress) in &mut leadership.progress {
-            let silent = progress.silent_for(now);
+            let silent_for = progress.silent_for(now);
             let State::Snapshot(transfer) = &mut progress.state else {
                 continue;
             };
-            if silent >= TRANSFER_SILENT_MAX || transfer.is_outdated(base) {
-                *transfer = Transfer::new(now);
+            if silent_for >= TRANSFER_SILENT_MAX || transfer.is_outdated(base) {
+                *transfer = SnapshotTransfer::new(now);
             }
-            if transfer.snapshot.is_none() && silent < self.config.election_timeout {
+            if transfer.snapshot.is_none() && silent_for < self.config.election_timeout {
                 transfer.snapshot.clone_from(&snapshot);
                 needs_snapshot |= snapshot.is_none();
             }
@@ -79,8 +79,8 @@ impl Raft {
         }
         leadership.snapshot = snapshot.filter(|_| is_in_use);
         if needs_snapshot && leadership.may_request_snapshot(now) {
-            // The snapshot that arrives may be the answer to the first of several requests. So remember the index of
-            // the first request, and the log keeps all entries after that index.
+            // The snapshot that arrives may be the answer to the first of several requests. So keep the index of
+            // the first request. The log keeps all entries after that index.
             let requested_index = leadership.snapshot_request.map(|(index, _)| index);
             let index = requested_index.unwrap_or_else(|| self.log.commit());
             leadership.snapshot_request = Some((index, now));
@@ -94,9 +94,13 @@ impl Raft {
     pub(super) fn on_chunk_received(&mut self, from: PeerId, index: Index, offset: u64) {
         let chunk_bytes = self.config.snapshot_chunk_bytes as u64;
         let now = self.now;
-        if let Some(progress) = self.record_reply(from, 0)
+        let round = 0; // this reply confirms no read round
+        if let Some(progress) = self.record_reply(from, round)
             && let State::Snapshot(transfer) = &mut progress.state
-            && transfer.snapshot.as_ref().is_some_and(|i| i.index == index)
+            && transfer
+                .snapshot
+                .as_ref()
+                .is_some_and(|sent| sent.index == index)
         {
             transfer.on_received(offset / chunk_bytes, now);
         }
@@ -127,27 +131,28 @@ impl Raft {
     /// Drops a partly received snapshot if the commit index has already reached the snapshot's index.
     pub(super) fn drop_outdated_incoming(&mut self) {
         let commit = self.log.commit();
-        self.incoming.take_if(|incoming| incoming.index <= commit);
+        self.incoming_snapshot
+            .take_if(|incoming| incoming.index <= commit);
     }
 
-    /// Adds the piece if it is the next one; returns how many bytes of the snapshot have been received.
+    /// Adds the chunk if it is the next one; returns how many bytes of the snapshot have been received.
     fn receive_chunk(&mut self, from: PeerId, chunk: Chunk) -> u64 {
         let is_newer = self
-            .incoming
+            .incoming_snapshot
             .as_ref()
-            .is_none_or(|known| known.index < chunk.index);
+            .is_none_or(|current| current.index < chunk.index);
         if is_newer && let Some(configuration) = chunk.configuration {
-            let reserve = chunk.total.min(INCOMING_RESERVE_BYTES_MAX) as usize;
-            self.incoming = Some(Incoming {
+            let capacity = chunk.total.min(INCOMING_RESERVE_BYTES_MAX) as usize;
+            self.incoming_snapshot = Some(IncomingSnapshot {
                 from,
                 index: chunk.index,
                 term: chunk.term,
                 configuration,
                 total: chunk.total,
-                data: BytesMut::with_capacity(reserve),
+                data: BytesMut::with_capacity(capacity),
             });
         }
-        match &mut self.incoming {
+        match &mut self.incoming_snapshot {
             Some(incoming) if incoming.index == chunk.index && incoming.total == chunk.total => {
                 if incoming.data.len() as u64 == chunk.offset {
                     incoming.data.extend_from_slice(&chunk.data);
@@ -159,8 +164,9 @@ impl Raft {
     }
 
     fn take_complete_snapshot(&mut self) -> Option<Snapshot> {
-        let is_complete = |incoming: &mut Incoming| incoming.data.len() as u64 >= incoming.total;
-        let incoming = self.incoming.take_if(is_complete)?;
+        let is_complete =
+            |incoming: &mut IncomingSnapshot| incoming.data.len() as u64 >= incoming.total;
+        let incoming = self.incoming_snapshot.take_if(is_complete)?;
         Some(Snapshot {
             index: incoming.index,
             term: incoming.term,
@@ -187,7 +193,7 @@ impl Leadership {
     }
 }
 
-impl Transfer {
+impl SnapshotTransfer {
     /// A transfer that has not started.
     pub fn new(now: Duration) -> Self {
         Self {
@@ -206,43 +212,44 @@ impl Transfer {
             .is_some_and(|snapshot| snapshot.index < base)
     }
 
-    fn on_received(&mut self, pieces: u64, now: Duration) {
-        self.reported = pieces;
-        if pieces > self.acked {
-            self.acked = pieces;
-            self.sent = self.sent.max(pieces);
+    /// Records that the member has the first `chunk_count` chunks.
+    fn on_received(&mut self, chunk_count: u64, now: Duration) {
+        self.reported = chunk_count;
+        if chunk_count > self.acked {
+            self.acked = chunk_count;
+            self.sent = self.sent.max(chunk_count);
             self.progressed_at = now;
         }
     }
 
-    /// The next pieces to send, within the limits on data in flight. If the member has acknowledged nothing new for an
-    /// election timeout, starts again from the piece that the member last reported.
+    /// The next chunks to send, within the limits on data in flight. If the member has acknowledged nothing new for an
+    /// election timeout, starts again from the chunk that the member last reported.
     fn next_chunks(&mut self, config: &Config, now: Duration) -> Vec<Chunk> {
         let Some(snapshot) = &self.snapshot else {
             return Vec::new();
         };
-        let bytes = config.snapshot_chunk_bytes;
-        let pieces = snapshot.data.len().div_ceil(bytes).max(1) as u64;
+        let chunk_bytes = config.snapshot_chunk_bytes;
+        let chunk_count = snapshot.data.len().div_ceil(chunk_bytes).max(1) as u64;
         if self.sent == self.acked {
             self.progressed_at = now;
         } else if now.saturating_sub(self.progressed_at) >= config.election_timeout {
             (self.acked, self.sent, self.progressed_at) = (self.reported, self.reported, now);
         }
-        let window = (config.inflight_bytes_max / bytes)
+        let window = (config.inflight_bytes_max / chunk_bytes)
             .clamp(1, config.inflight_messages_max)
             .max(1) as u64;
-        let until = pieces.min(self.acked + window);
-        let chunks =
-            (self.sent..until).map(|piece| chunk_at(snapshot, piece as usize * bytes, bytes));
+        let window_end = chunk_count.min(self.acked + window);
+        let chunks = (self.sent..window_end)
+            .map(|number| chunk_at(snapshot, number as usize * chunk_bytes, chunk_bytes));
         let chunks = chunks.collect();
-        self.sent = self.sent.max(until);
+        self.sent = self.sent.max(window_end);
         chunks
     }
 }
 
-/// One piece, which shares the snapshot's bytes.
-fn chunk_at(snapshot: &Snapshot, offset: usize, bytes: usize) -> Chunk {
-    let end = snapshot.data.len().min(offset + bytes);
+/// The chunk that begins at `offset`. It shares the snapshot's memory.
+fn chunk_at(snapshot: &Snapshot, offset: usize, bytes_max: usize) -> Chunk {
+    let end = snapshot.data.len().min(offset + bytes_max);
     Chunk {
         index: snapshot.index,
         term: snapshot.term,
@@ -267,7 +274,7 @@ mod tests {
     const LEADER: PeerId = PeerId(1);
     const LEARNER: PeerId = PeerId(2);
 
-    fn at(millis: u64) -> Duration {
+    fn at_millis(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
@@ -284,11 +291,11 @@ mod tests {
         };
         let start = Start::Bootstrap(configuration);
         let entropy = StdRng::seed_from_u64(1);
-        let mut raft = Raft::new(config, LEADER, CLUSTER, start, at(0), entropy);
-        raft.step(Input::Tick, at(0));
+        let mut raft = Raft::new(config, LEADER, CLUSTER, start, at_millis(0), entropy);
+        raft.step(Input::Tick, at_millis(0));
         assert_eq!(raft.role(), Role::Leader);
         let change = Change::AddLearner(LEARNER, Bytes::new());
-        raft.step(Input::Reconfigure(1, change), at(0));
+        raft.step(Input::Reconfigure(1, change), at_millis(0));
         raft
     }
 
@@ -317,11 +324,12 @@ mod tests {
     #[test]
     fn a_late_answer_to_the_first_of_two_snapshot_requests_is_used() {
         let mut raft = leader();
-        let asked_index = raft.log().commit();
-        assert!(refuse_and_propose(&mut raft, at(0)));
-        let repeated_requests = (1..=300).filter(|round| {
-            let ticked = raft.step(Input::Tick, at(round * 50));
-            refuse_and_propose(&mut raft, at(round * 50)) | ticked.snapshot_wanted
+        let requested_index = raft.log().commit();
+        assert!(refuse_and_propose(&mut raft, at_millis(0)));
+        let repeated_requests = (1..=300).filter(|heartbeat| {
+            let now = at_millis(heartbeat * 50);
+            let ready = raft.step(Input::Tick, now);
+            refuse_and_propose(&mut raft, now) | ready.snapshot_wanted
         });
         assert_eq!(
             repeated_requests.count(),
@@ -331,12 +339,12 @@ mod tests {
         let data = Bytes::from_static(b"state");
         let ready = raft.step(
             Input::Snapshot {
-                index: asked_index,
+                index: requested_index,
                 data,
             },
-            at(15_000),
+            at_millis(15_000),
         );
-        let is_chunk = |envelope: &Envelope| matches!(&envelope.message, Message::Chunk(chunk) if chunk.index == asked_index);
+        let is_chunk = |envelope: &Envelope| matches!(&envelope.message, Message::Chunk(chunk) if chunk.index == requested_index);
         assert!(ready.messages.iter().any(is_chunk), "{ready:?}");
         assert!(!ready.snapshot_wanted);
     }

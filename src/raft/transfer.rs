@@ -35,9 +35,9 @@ impl Raft {
         let Some(transfer) = &mut leadership.transfer else {
             return;
         };
-        let target = leadership.progress.get(&transfer.target);
-        if !transfer.is_timeout_now_sent && target.is_some_and(|progress| progress.matched == last)
-        {
+        let target_progress = leadership.progress.get(&transfer.target);
+        let has_whole_log = target_progress.is_some_and(|progress| progress.matched == last);
+        if !transfer.is_timeout_now_sent && has_whole_log {
             transfer.is_timeout_now_sent = true;
             self.out.send(transfer.target, Message::TimeoutNow);
         }
@@ -53,10 +53,12 @@ impl Raft {
         }
     }
 
+    /// Starts an election at once, if the request is from this peer's leader or this peer knows no leader.
     pub(super) fn on_timeout_now(&mut self, from: PeerId) {
         let is_sender_accepted = self.leader == Some(from) || self.leader.is_none();
         if is_sender_accepted && self.may_campaign() && !matches!(self.role, RoleState::Leader(_)) {
-            self.campaign(true);
+            let is_transfer = true;
+            self.campaign(is_transfer);
         }
     }
 }

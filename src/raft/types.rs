@@ -35,7 +35,7 @@ impl fmt::Debug for PeerId {
 pub struct ClusterId {
     /// 64 random bits drawn when the cluster is bootstrapped.
     pub id: u64,
-    /// 0 at bootstrap, one more after each recovery.
+    /// 0 at bootstrap. Each recovery increases it.
     pub epoch: u64,
 }
 
@@ -57,7 +57,7 @@ pub struct Configuration {
     pub outgoing: BTreeSet<PeerId>,
     /// Members that receive the log but do not vote.
     pub learners: BTreeSet<PeerId>,
-    /// How to reach each member; opaque bytes to this module.
+    /// How to reach each member. The Raft core does not interpret these bytes.
     pub contacts: BTreeMap<PeerId, Bytes>,
 }
 
@@ -92,7 +92,7 @@ pub struct Snapshot {
     pub term: Term,
     /// The configuration at `index`.
     pub configuration: Configuration,
-    /// The state machine's own encoding.
+    /// The state, as the state machine encoded it.
     pub data: Bytes,
 }
 
@@ -106,7 +106,8 @@ pub struct Config {
     pub idle_heartbeat: Duration,
     /// A leader becomes idle after this time without requests (default 1 s).
     pub idle_after: Duration,
-    /// A follower waits for its leader for one to two times this duration (default 500 ms; at least 5 heartbeats).
+    /// If a follower hears nothing from its leader for one to two times this duration, it tries to become the leader
+    /// (default 500 ms; at least 5 heartbeats).
     pub election_timeout: Duration,
     /// Maximum bytes of entries in one append message (default 256 KiB).
     pub append_bytes_max: usize,
@@ -114,7 +115,8 @@ pub struct Config {
     pub inflight_messages_max: usize,
     /// Maximum bytes of entries in flight to one follower (default 4 MiB).
     pub inflight_bytes_max: usize,
-    /// Maximum bytes that are proposed and not yet committed (default 16 MiB). Beyond it a leader refuses proposals.
+    /// Maximum bytes that are proposed and not yet committed (default 16 MiB). Above this limit, a leader refuses
+    /// proposals.
     pub uncommitted_bytes_max: usize,
     /// Maximum snapshot bytes in one message, at least 1 (default 256 KiB).
     pub snapshot_chunk_bytes: usize,
@@ -122,7 +124,7 @@ pub struct Config {
     /// keeps more entries for members that still answer but lag further. The limit is then four times
     /// [`Config::log_bytes_kept`], plus the size of the snapshot being sent.
     pub log_entries_kept: usize,
-    /// Applied bytes that stay in the log for followers that lag a little (default 4 MiB).
+    /// The bytes of applied entries that stay in the log for followers that lag a little (default 4 MiB).
     pub log_bytes_kept: usize,
 }
 
@@ -210,7 +212,8 @@ pub enum Input {
     Transfer(PeerId),
     /// The transport saw that the peer's process is gone: a connection was refused or reset. This is a stronger sign
     /// than silence. If the peer was the leader, a follower forgets that leader and asks for pre-votes within a
-    /// heartbeat. If the leader is alive after all, a later message from it restores it. This input may be repeated.
+    /// heartbeat. If the leader is alive after all, its next message makes the follower accept it again. This input may
+    /// be repeated.
     Unreachable(PeerId),
     /// The state machine's snapshot, as requested by `Ready::snapshot_wanted`.
     Snapshot {
@@ -270,7 +273,8 @@ pub struct PeerProgress {
     /// Whether the member's process was reported gone and has been silent since. Messages that arrive within one
     /// heartbeat after the report do not count.
     pub gone: bool,
-    /// Whether it has kept up for at least 1 s: each catch-up round took less than an election timeout.
+    /// Whether the member has kept up with the leader's log for at least 1 s. To keep up means to reach the leader's
+    /// last index within an election timeout each time (dissertation 4.2.1).
     pub caught_up: bool,
     /// While a snapshot is being sent: the bytes sent so far, and the snapshot's total size.
     pub snapshot: Option<(u64, u64)>,
@@ -312,7 +316,7 @@ pub struct Usage {
     pub reads_waiting: usize,
 }
 
-/// Counters since the start, for metrics.
+/// Counts of events since this peer started, for metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
     /// Messages dropped because they came from another cluster or epoch.
@@ -361,7 +365,8 @@ pub struct Envelope {
 /// What the caller must do after a step, in this order: restore, apply `committed`, answer, send.
 ///
 /// The caller writes nothing to disk before it sends the messages, because memory is the only storage. The caller must
-/// send only the answers listed here. It must never answer a proposal just because it passed [`Input::Propose`] in.
+/// send only the answers listed here. Passing [`Input::Propose`] to the core does not mean that the proposal has
+/// succeeded.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// Replace the state machine's state with this snapshot, before anything else.

@@ -2,7 +2,7 @@
 //!
 //! The claims (the token's JSON payload) are the same as in Kubernetes, because programs in pods read them. A token is
 //! bound to its ServiceAccount, and often also to a pod. The token becomes invalid when the account or the pod is
-//! deleted. The module `trust` signs the tokens.
+//! deleted. The crate `trust` signs the tokens.
 
 use std::collections::BTreeSet;
 
@@ -12,31 +12,33 @@ use rand::RngCore;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::bound_objects::BoundMetadata;
+use super::bound_objects::BoundMetadataCache;
 use super::kinds::registry;
-use super::rbac::{SERVICE_ACCOUNT, User};
+use super::rbac::{SERVICE_ACCOUNT_PREFIX, User};
 use super::request::{Status, names};
 use crate::store::View;
 
 /// The issuer of all tokens, and their default audience: the address of the API inside of pods.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 /// The shortest lifetime of a token in seconds, as in Kubernetes.
-pub const SECONDS_MIN: i64 = 600;
+pub const LIFETIME_SECONDS_MIN: i64 = 600;
 /// The longest lifetime of a token in seconds: 2^32, as in Kubernetes.
-pub const SECONDS_MAX: i64 = 1 << 32;
+pub const LIFETIME_SECONDS_MAX: i64 = 1 << 32;
 /// The type of a Secret that holds a token.
-pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
-/// The annotation of a token Secret (type [`TOKEN_SECRET`]) that names the token's ServiceAccount.
-pub const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
+pub const TOKEN_SECRET_TYPE: &str = "kubernetes.io/service-account-token";
+/// The annotation of a token Secret (type [`TOKEN_SECRET_TYPE`]) that names the token's ServiceAccount.
+pub const ACCOUNT_NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";
 /// The default lifetime of a token, in seconds.
-pub const SECONDS_DEFAULT: i64 = 3_600;
-/// The `expirationSeconds` of the token volume that is mounted into every pod.
+pub const LIFETIME_SECONDS_DEFAULT: i64 = 3_600;
+/// The `expirationSeconds` of the token volume that is mounted into every pod. As in Kubernetes, the unusual number
+/// distinguishes this token from tokens that a user has asked for.
 pub const MOUNTED_TOKEN_SECONDS: i64 = 3_607;
 const DAY_SECONDS: i64 = 24 * 3_600;
 /// How much the clocks of two nodes may differ.
 const LEEWAY_SECONDS: i64 = 60;
 
-/// The claims (the payload) of a token.
+/// The claims (the payload) of a token. The short field names are those of RFC 7519: audiences, expiry, issued at,
+/// issuer, token ID, not before, and subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     aud: Vec<String>,
@@ -74,7 +76,7 @@ struct ObjectRef {
 
 /// An object of which only the name and the UID are decoded. The rest may be large.
 #[derive(Deserialize)]
-struct Identified {
+struct ObjectIdentity {
     metadata: ObjectRef,
 }
 
@@ -89,20 +91,22 @@ pub struct TokenParams {
     pub bound: Option<(String, String, String)>,
 }
 
-fn find(view: &View, plural: &str, namespace: &str, name: &str) -> Option<Value> {
+/// Reads an object of the core API group from the store.
+fn read_object(view: &View, plural: &str, namespace: &str, name: &str) -> Option<Value> {
     let key = registry::find("", "v1", plural)?.key(Some(namespace), name);
     serde_json::from_slice(&view.get(&key)?.value).ok()
 }
 
-fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+/// The string at a JSON pointer, or "" if there is none.
+fn text_at<'a>(object: &'a Value, pointer: &str) -> &'a str {
     let text = object.pointer(pointer).and_then(Value::as_str);
     text.unwrap_or_default()
 }
 
 fn object_ref(object: &Value) -> ObjectRef {
     ObjectRef {
-        name: text(object, "/metadata/name").to_owned(),
-        uid: text(object, "/metadata/uid").to_owned(),
+        name: text_at(object, "/metadata/name").to_owned(),
+        uid: text_at(object, "/metadata/uid").to_owned(),
     }
 }
 
@@ -122,12 +126,12 @@ impl Claims {
             let kind = registry::find("", "v1", plural).expect("the kind is in the registry");
             Status::not_found(kind, name)
         };
-        let service_account = find(view, "serviceaccounts", namespace, account);
+        let service_account = read_object(view, "serviceaccounts", namespace, account);
         let service_account =
             service_account.ok_or_else(|| not_found("serviceaccounts", account))?;
-        if !(SECONDS_MIN..=SECONDS_MAX).contains(&params.seconds) {
+        if !(LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(&params.seconds) {
             return Err(Status::bad_request(format!(
-                "spec.expirationSeconds: Invalid value: {}: must be from {SECONDS_MIN} (10 minutes) to {SECONDS_MAX}",
+                "spec.expirationSeconds: Invalid value: {}: must be from {LIFETIME_SECONDS_MIN} (10 minutes) to {LIFETIME_SECONDS_MAX}",
                 params.seconds
             )));
         }
@@ -148,7 +152,7 @@ impl Claims {
                     return Err(Status::bad_request(message));
                 }
             };
-            let object = find(view, plural, namespace, &name);
+            let object = read_object(view, plural, namespace, &name);
             let object = object.ok_or_else(|| not_found(plural, &name))?;
             let reference = object_ref(&object);
             if !uid.is_empty() && uid != reference.uid {
@@ -161,7 +165,7 @@ impl Claims {
             if plural == "secrets" {
                 bound.secret = Some(reference);
             } else {
-                let pod_account = text(&object, "/spec/serviceAccountName");
+                let pod_account = text_at(&object, "/spec/serviceAccountName");
                 if pod_account != account {
                     let message = format!(
                         "spec.boundObjectRef: pod {name:?} has the ServiceAccount {pod_account:?}"
@@ -199,7 +203,7 @@ impl Claims {
             iss: ISSUER.to_owned(),
             jti: names::uid(entropy),
             nbf: now,
-            sub: format!("{SERVICE_ACCOUNT}{}:{account}", bound.namespace),
+            sub: format!("{SERVICE_ACCOUNT_PREFIX}{}:{account}", bound.namespace),
             bound,
         }
     }
@@ -221,7 +225,7 @@ impl Claims {
     pub fn user(
         &self,
         view: &View,
-        metadata: &BoundMetadata,
+        metadata: &BoundMetadataCache,
         wall_time: Timestamp,
     ) -> Result<User, String> {
         let now = wall_time.as_second();
@@ -236,7 +240,7 @@ impl Claims {
         if now < self.nbf.saturating_sub(LEEWAY_SECONDS) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
-        self.check_bound(view, metadata, wall_time)?;
+        self.check_bound_objects(view, metadata, wall_time)?;
         let BoundObjects {
             namespace,
             node,
@@ -268,31 +272,31 @@ impl Claims {
     ///
     /// # Errors
     /// A sentence without a full stop that names the object that is gone.
-    pub fn check_bound(
+    pub fn check_bound_objects(
         &self,
         view: &View,
-        metadata: &BoundMetadata,
+        metadata: &BoundMetadataCache,
         now: Timestamp,
     ) -> Result<(), String> {
-        let binding = &self.bound;
-        let bound = [
+        let bound = &self.bound;
+        let references = [
             (
                 "serviceaccounts",
                 "ServiceAccount",
-                Some(&binding.serviceaccount),
+                Some(&bound.serviceaccount),
             ),
-            ("pods", "pod", binding.pod.as_ref()),
-            ("secrets", "Secret", binding.secret.as_ref()),
+            ("pods", "pod", bound.pod.as_ref()),
+            ("secrets", "Secret", bound.secret.as_ref()),
         ];
-        let is_past =
+        let is_leeway_over =
             |deleted_at: Timestamp| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS;
-        for (plural, kind, reference) in bound {
+        for (plural, kind, reference) in references {
             let Some(reference) = reference else { continue };
-            let key = format!("{plural}/{}/{}", binding.namespace, reference.name);
+            let key = format!("{plural}/{}/{}", bound.namespace, reference.name);
             let object = metadata
                 .get(view, &key)
                 .filter(|object| object.uid == reference.uid);
-            if object.is_none_or(|object| object.deletion_timestamp.is_some_and(is_past)) {
+            if object.is_none_or(|object| object.deletion_timestamp.is_some_and(is_leeway_over)) {
                 return Err(format!(
                     "this token ended with its {kind} {:?}, which is gone",
                     reference.name
@@ -314,7 +318,7 @@ pub struct PodTokens {
 
 /// The key that identifies a token among the tokens of its pod.
 pub fn token_key(audience: Option<&str>, seconds: Option<i64>) -> String {
-    let seconds = seconds.unwrap_or(SECONDS_DEFAULT);
+    let seconds = seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT);
     format!("{seconds} {}", audience.unwrap_or_default())
 }
 
@@ -334,7 +338,7 @@ impl PodTokens {
                     .filter(|audience| !audience.is_empty());
                 (
                     audience,
-                    token.expiration_seconds.unwrap_or(SECONDS_DEFAULT),
+                    token.expiration_seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT),
                 )
             })
             .collect();
@@ -362,10 +366,10 @@ impl PodTokens {
         let lifetimes = self
             .tokens
             .iter()
-            .map(|(audience, seconds)| lifetime(audience.as_ref(), *seconds));
+            .map(|(audience, seconds)| effective_lifetime(audience.as_ref(), *seconds));
         lifetimes
             .min()
-            .map_or(DAY_SECONDS, |lifetime| DAY_SECONDS.min(lifetime / 5 * 4))
+            .map_or(DAY_SECONDS, |shortest| DAY_SECONDS.min(shortest / 5 * 4))
     }
 
     /// The claims of each token, by its [`token_key`]. `None` if the account does not exist in this view.
@@ -378,12 +382,12 @@ impl PodTokens {
         let mut bound = self.bound.clone();
         let kind = registry::find("", "v1", "serviceaccounts")?;
         let key = kind.key(Some(&bound.namespace), &bound.serviceaccount.name);
-        let account: Identified = serde_json::from_slice(&view.get(&key)?.value).ok()?;
+        let account: ObjectIdentity = serde_json::from_slice(&view.get(&key)?.value).ok()?;
         bound.serviceaccount = account.metadata;
         let tokens = self.tokens.iter().map(|(audience, seconds)| {
             let key = token_key(audience.as_deref(), Some(*seconds));
             let audiences = audience.iter().cloned().collect();
-            let lifetime = lifetime(audience.as_ref(), *seconds);
+            let lifetime = effective_lifetime(audience.as_ref(), *seconds);
             (
                 key,
                 Claims::from_parts(bound.clone(), audiences, lifetime, now, entropy),
@@ -395,24 +399,26 @@ impl PodTokens {
 
 /// The real lifetime of a pod's token, in seconds. Many programs read the default token file only once, so that token
 /// is valid for a year, as in Kubernetes. It still becomes invalid when its pod is deleted.
-fn lifetime(audience: Option<&String>, seconds: i64) -> i64 {
+fn effective_lifetime(audience: Option<&String>, seconds: i64) -> i64 {
     if audience.is_none() && seconds == MOUNTED_TOKEN_SECONDS {
         return 365 * DAY_SECONDS;
     }
-    seconds.max(SECONDS_MIN)
+    seconds.max(LIFETIME_SECONDS_MIN)
 }
 
 /// Returns the `requested` audiences that are also in `token_audiences`. An empty `requested` means the API's audience.
 pub fn common_audiences(token_audiences: &[String], requested: &[String]) -> Vec<String> {
-    let api = [ISSUER.to_owned()];
+    let api_audience = [ISSUER.to_owned()];
     let requested = if requested.is_empty() {
-        &api
+        &api_audience
     } else {
         requested
     };
-    // A TokenReview may name tens of thousands of audiences, and a token thousands.
-    let valid: BTreeSet<&String> = token_audiences.iter().collect();
-    let common = requested.iter().filter(|audience| valid.contains(audience));
+    // Use a set, because both lists may have thousands of entries.
+    let token_audience_set: BTreeSet<&String> = token_audiences.iter().collect();
+    let common = requested
+        .iter()
+        .filter(|audience| token_audience_set.contains(audience));
     common.cloned().collect()
 }
 
@@ -425,6 +431,7 @@ mod tests {
     use super::*;
     use crate::control::world::World;
 
+    /// A cluster with the ServiceAccount `ci`, and a pod `p` that uses this account and asks for two tokens.
     fn world() -> World {
         let mut world = World::new();
         let meta = json!({"name": "ci", "namespace": "default"});
@@ -447,41 +454,42 @@ mod tests {
         let mut world = world();
         let (now, mut entropy) = (world.now, StdRng::seed_from_u64(1));
         let params = TokenParams {
-            seconds: SECONDS_MIN,
+            seconds: LIFETIME_SECONDS_MIN,
             bound: Some(("Pod".into(), "p".into(), String::new())),
             ..TokenParams::default()
         };
         let claims = Claims::new(&world.view(), ("default", "ci"), params, now, &mut entropy);
         let claims = claims.unwrap();
         let user = claims
-            .user(&world.view(), &BoundMetadata::default(), now)
+            .user(&world.view(), &BoundMetadataCache::default(), now)
             .unwrap();
         assert_eq!(user.name, "system:serviceaccount:default:ci");
         assert_eq!(user.extra["authentication.kubernetes.io/pod-name"], ["p"]);
         let error_after = |world: &World, seconds: i64| {
-            let then = Timestamp::from_second(now.as_second() + seconds).unwrap();
+            let check_time = Timestamp::from_second(now.as_second() + seconds).unwrap();
             claims
-                .user(&world.view(), &BoundMetadata::default(), then)
+                .user(&world.view(), &BoundMetadataCache::default(), check_time)
                 .map(drop)
                 .unwrap_err()
         };
+        // The token expires after 600 s, and is accepted for another 60 s (`LEEWAY_SECONDS`).
         assert!(
             claims
                 .user(
                     &world.view(),
-                    &BoundMetadata::default(),
+                    &BoundMetadataCache::default(),
                     now + jiff::SignedDuration::from_secs(650)
                 )
                 .is_ok()
         );
         assert!(error_after(&world, 661).contains("ended at"));
         assert!(error_after(&world, -61).contains("clocks"));
-        let deleted =
+        let deletion_fields =
             json!({"deletionTimestamp": now.to_string(), "finalizers": ["a.example/stay"]});
-        world.merge("pods/default/p", json!({ "metadata": deleted }));
+        world.merge("pods/default/p", json!({ "metadata": deletion_fields }));
         assert!(
             claims
-                .user(&world.view(), &BoundMetadata::default(), now)
+                .user(&world.view(), &BoundMetadataCache::default(), now)
                 .is_ok()
         );
         assert!(error_after(&world, 61).contains("pod \"p\", which is gone"));
@@ -552,7 +560,7 @@ mod tests {
         for (_, claims) in &claims {
             assert!(
                 claims
-                    .user(&world.view(), &BoundMetadata::default(), world.now)
+                    .user(&world.view(), &BoundMetadataCache::default(), world.now)
                     .is_ok()
             );
         }

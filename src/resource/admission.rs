@@ -1,6 +1,6 @@
 //! The admission rules of a namespace:
 //!
-//! - LimitRange limits the resources of a single container, pod or claim.
+//! - LimitRange limits the resources of a single container, pod or PersistentVolumeClaim.
 //! - ResourceQuota limits the total resources of all objects in the namespace.
 //! - PodSecurity limits what a pod may do to its node.
 //!

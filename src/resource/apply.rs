@@ -2,8 +2,8 @@
 //! applied configurations. <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 //!
 //! A configuration lists the fields that its manager wants to set. These fields are merged into the object. If the
-//! manager's previous configuration had a field that the new one omits, the field is removed, unless another manager
-//! also owns it. Changing the value of a field that another manager owns is a conflict.
+//! manager's previous configuration had a field that the new one omits, that field is removed from the object, unless
+//! another manager also owns it. Changing the value of a field that another manager owns is a conflict.
 //!
 //! Kubernetes records managers for every object. Kagero keeps all objects in memory, so it saves space by recording
 //! managers only after the first apply to an object. The fields that exist before that apply are assigned to the
@@ -17,10 +17,10 @@ mod set;
 #[cfg(test)]
 mod tests;
 
-pub use form::Form;
-pub use managers::{Conflict, Managers, Writer, last_applied};
+pub use form::ValueType;
+pub use managers::{Conflict, Managers, Writer, last_applied_fields};
 pub use merge::{find_duplicate_key, merge};
-pub use set::Set;
+pub use set::FieldSet;
 
 /// The manager of all fields that an object has when the first configuration is applied to it. Kubernetes uses the
 /// same name.

@@ -55,7 +55,7 @@ use super::outside_metrics::OutsideMetrics;
 use crate::store::{Event, Record, Revision, View};
 
 /// The label of an EndpointSlice that names its Service.
-pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 pub use custom::{CustomDefinition, CustomObject, untyped_kinds};
 use entry::Entry;
 pub use entry::PodSummary;
@@ -104,13 +104,13 @@ pub struct Change {
 /// The parts of an owner reference that controllers need.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
-    /// Its kind, e.g. `ReplicaSet`.
+    /// The owner's kind, e.g. `ReplicaSet`.
     pub kind: String,
-    /// Its name.
+    /// The owner's name.
     pub name: String,
-    /// Its UID.
+    /// The owner's UID.
     pub uid: String,
-    /// Whether it is the managing controller.
+    /// Whether the owner is the object's managing controller.
     pub controller: bool,
 }
 
@@ -129,7 +129,7 @@ macro_rules! tables {
             usage: ClusterUsage,
             /// Metrics from extension API servers. They are not from the store either.
             outside_metrics: OutsideMetrics,
-            /// Fingerprints of pod templates, by the UID of the object that has the template.
+            /// Fingerprints (hashes) of pod templates, by the UID of the object that has the template.
             fingerprints: OrdMap<Arc<str>, u64>,
             $($field: Table<$kind>,)+
         }
@@ -172,7 +172,7 @@ macro_rules! tables {
                 let Some((prefix, key)) = split_key(key) else { return Ok(None) };
                 match prefix {
                     $($prefix => self.replace::<$kind>(key, record).map(Some),)+
-                    _ => match custom::key(prefix, &key) {
+                    _ => match custom::table_key(prefix, &key) {
                         Some(key) => self.replace::<CustomObject>(key, record).map(Some),
                         None => Ok(None),
                     },
@@ -224,7 +224,7 @@ tables! {
 }
 
 impl Cache {
-    /// Fills a cache from a view. Returns the keys of values that cannot be decoded, with the reason.
+    /// Builds a cache from a view. Also returns the keys of values that cannot be decoded, with the reason.
     pub fn fill(view: &View) -> (Self, Vec<(String, serde_json::Error)>) {
         let mut cache = Self {
             revision: view.revision(),
@@ -239,7 +239,8 @@ impl Cache {
         (cache, unreadable)
     }
 
-    /// Applies the events of one or more transactions, in order.
+    /// Applies the events of one or more transactions, in order. Returns the changes, and the keys of values that
+    /// cannot be decoded, with the reason.
     pub fn apply(&mut self, events: &[Event]) -> (Vec<Change>, Vec<(String, serde_json::Error)>) {
         for event in events {
             assert!(
@@ -294,7 +295,7 @@ impl Cache {
         T::table(self).objects.get(key).map(Entry::object)
     }
 
-    /// All objects of a kind, by key.
+    /// All objects of a kind, ordered by key.
     pub fn list<T: Cached>(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<T>)> {
         self.list_after(None)
     }
@@ -304,11 +305,11 @@ impl Cache {
         &'a self,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> + use<'a, T> {
-        let entries = T::table(self).after(last);
+        let entries = T::table(self).entries_after(last);
         entries.map(|(key, entry)| (key, entry.object()))
     }
 
-    /// A kind's objects in one namespace, by name.
+    /// A kind's objects in one namespace, ordered by name.
     pub fn in_namespace<'a, T: Cached>(
         &'a self,
         namespace: &'a str,
@@ -333,7 +334,7 @@ impl Cache {
         &'a self,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a PodSummary)> + use<'a> {
-        let pods = self.pods.after(last);
+        let pods = self.pods.entries_after(last);
         pods.filter_map(|(key, pod)| Some((key, pod.summary()?)))
     }
 
@@ -355,7 +356,8 @@ impl Cache {
 
     /// The objects of a kind in `namespace` that have an owner with this UID, ordered by name.
     ///
-    /// Objects in other namespaces are left out, because any client can name this owner in the client's own objects.
+    /// Objects in other namespaces are left out, because a client could falsely name this owner in objects of the
+    /// client's own namespace.
     pub fn owned_by<'a, T: Cached>(
         &'a self,
         namespace: &str,
@@ -384,7 +386,8 @@ impl Cache {
         T::table(self).by_owner.keys_after(uid, last)
     }
 
-    /// The objects of a kind in one namespace without a managing controller, by name. Controllers may adopt them.
+    /// The objects of a kind in one namespace that have no managing controller, ordered by name. Controllers may adopt
+    /// these objects.
     pub fn unmanaged_in<'a, T: Cached>(
         &'a self,
         namespace: &'a str,
@@ -395,7 +398,7 @@ impl Cache {
             .filter_map(|key| table.get(key))
     }
 
-    /// The pods bound to a node, by key.
+    /// The pods bound to a node, ordered by key.
     pub fn pods_on<'a>(
         &'a self,
         node: &str,
@@ -409,6 +412,7 @@ impl Cache {
         self.fingerprints.get(uid).copied()
     }
 
+    /// Sets (`Some`) or removes (`None`) one object, updates the indexes, and describes the change.
     fn replace<T: Cached + Indexed>(
         &mut self,
         key: ObjectKey,
@@ -423,21 +427,22 @@ impl Cache {
             }
         });
         let (key, old) = T::table_mut(self).replace(key, entry);
-        let node = |object: &Option<Arc<T>>| {
+        let node_of = |object: &Option<Arc<T>>| {
             let spec = object.as_ref()?.as_pod()?.spec.as_ref()?;
             spec.node_name.clone()
         };
-        let (old_node, new_node) = (node(&old), node(&new));
+        let (old_node, new_node) = (node_of(&old), node_of(&new));
         if old_node != new_node {
-            old_node.inspect(|node| self.pods_by_node.unlink(node, &key));
-            new_node.inspect(|node| self.pods_by_node.link(node, &key));
+            old_node.inspect(|node| self.pods_by_node.remove(node, &key));
+            new_node.inspect(|node| self.pods_by_node.insert(node, &key));
         }
         let latest = new.as_deref().or(old.as_deref());
         let uid = latest.and_then(|object| object.meta().uid.clone());
         self.update_fingerprint(old.as_deref(), new.as_deref());
-        let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
-        let owners: BTreeSet<Owner> = before.into_iter().chain(after).collect();
+        let (old_owners, new_owners) = (owners(old.as_deref()), owners(new.as_deref()));
+        let owners: BTreeSet<Owner> = old_owners.into_iter().chain(new_owners).collect();
         let is_live = |object: &Arc<T>| object.meta().deletion_timestamp.is_none();
+        // `None` unless the object is being deleted.
         let pending_finalizers = |object: &Option<Arc<T>>| {
             let meta = object.as_ref().map(|object| object.meta())?;
             let finalizers = meta.finalizers.clone().unwrap_or_default();
@@ -461,10 +466,13 @@ impl Cache {
 
 impl Cache {
     fn update_fingerprint<T: Cached + Indexed>(&mut self, old: Option<&T>, new: Option<&T>) {
-        fn uid<T: Cached + Indexed>(object: &T) -> Option<&str> {
+        fn uid_if_has_template<T: Cached + Indexed>(object: &T) -> Option<&str> {
             object.template().and(object.meta().uid.as_deref())
         }
-        let (old_uid, new_uid) = (old.and_then(uid), new.and_then(uid));
+        let (old_uid, new_uid) = (
+            old.and_then(uid_if_has_template),
+            new.and_then(uid_if_has_template),
+        );
         // Another object with the same name may have replaced the old one.
         if let Some(old_uid) = old_uid.filter(|_| old_uid != new_uid) {
             self.fingerprints.remove(old_uid);

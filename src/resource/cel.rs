@@ -1,4 +1,5 @@
-//! The Common Expression Language (CEL), in which Kubernetes' users write rules. <https://cel.dev>
+//! The Common Expression Language (CEL), in which users of Kubernetes write validation and admission rules.
+//! <https://cel.dev>
 //!
 //! This interpreter supports the part of CEL that rules for objects need: all operators and macros, and Kubernetes'
 //! functions for strings, lists, sets, quantities, addresses and URLs. Types are not checked before an expression
@@ -29,14 +30,14 @@ use serde_json::Value;
 
 pub use super::custom::pattern::Patterns;
 pub use authorizer::authorizer;
-pub(super) use duration::duration;
+pub(super) use duration::parse_duration;
 use eval::Scope;
 use parse::Expression;
-pub use rights::Rights;
+pub use rights::AuthzValue;
 pub use text::Text;
 pub use value::Val;
 
-/// Longest expression, in bytes, as in Kubernetes.
+/// The maximum length of an expression in bytes, as in Kubernetes.
 const TEXT_BYTES_MAX: usize = 100 * 1024;
 
 /// A parsed expression.
@@ -58,14 +59,14 @@ pub enum CompileError {
 }
 
 impl Program {
-    /// Parses an expression. All expressions of one CustomResourceDefinition share a memory limit, which `memory`
-    /// tracks.
-    pub fn parse(text: &str, memory: &mut Patterns) -> Result<Self, CompileError> {
+    /// Parses an expression. `patterns` holds compiled regular expressions, and also counts the memory of parsed CEL
+    /// expressions. So all expressions that are parsed with the same `patterns` share one memory limit.
+    pub fn parse(text: &str, patterns: &mut Patterns) -> Result<Self, CompileError> {
         if text.len() > TEXT_BYTES_MAX {
             let message = format!("an expression may have at most {TEXT_BYTES_MAX} bytes");
             return Err(CompileError::Syntax(message));
         }
-        parse::parse(text, memory).map(Self)
+        parse::parse(text, patterns).map(Self)
     }
 
     /// Parses an expression with a memory limit of its own.
@@ -85,10 +86,10 @@ impl Program {
         found
     }
 
-    /// Parses an expression that may read only these variables.
-    pub fn parse_with(text: &str, declared: &[&str]) -> Result<Self, CompileError> {
+    /// Parses an expression that may read only the variables in `declared`.
+    pub fn parse_with_variables(text: &str, declared: &[&str]) -> Result<Self, CompileError> {
         let program = Self::parse_standalone(text)?;
-        let is_known = |name: &&str| declared.contains(name) || eval::TYPES.contains(name);
+        let is_known = |name: &&str| declared.contains(name) || eval::TYPE_NAMES.contains(name);
         let unknown = program.variables().into_iter().find(|name| !is_known(name));
         match unknown.map(str::to_owned) {
             Some(name) => Err(CompileError::Undeclared(name)),
@@ -106,7 +107,7 @@ impl Program {
     }
 }
 
-/// Wraps a JSON object so that it can be the value of a CEL variable.
-pub fn object(value: &Value) -> Val<'_> {
+/// Wraps any JSON value so that it can be the value of a CEL variable.
+pub fn from_json(value: &Value) -> Val<'_> {
     Val::from(value)
 }

@@ -28,8 +28,8 @@ pub struct Fields {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// Whether the day-of-month or the day-of-week field is `*`. If both fields are restricted, a day is due when it
-    /// matches either field.
+    /// Whether the day-of-month or the day-of-week field is `*`. If neither field is `*`, a day needs to match only one
+    /// of the two fields.
     has_day_wildcard: bool,
 }
 
@@ -39,21 +39,22 @@ pub struct Fields {
 pub struct ScheduleError(String);
 
 /// The valid numbers of a field, and their names.
-struct Range {
+struct FieldRange {
     min: u32,
     max: u32,
     names: &'static [&'static str],
 }
 
-const fn range(min: u32, max: u32, names: &'static [&'static str]) -> Range {
-    Range { min, max, names }
+const fn range(min: u32, max: u32, names: &'static [&'static str]) -> FieldRange {
+    FieldRange { min, max, names }
 }
 
 const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
-const RANGES: [Range; 5] = [
+/// The ranges of the five fields: minute, hour, day of the month, month, day of the week.
+const RANGES: [FieldRange; 5] = [
     range(0, 59, &[]),
     range(0, 23, &[]),
     range(1, 31, &[]),
@@ -102,7 +103,8 @@ impl Schedule {
         }))
     }
 
-    /// The first due time after `after`. Returns `None` if there is none within eight years, as for 30 February.
+    /// The first due time after `after`. Returns `None` if there is none within eight years, for example in a schedule
+    /// for 30 February.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let fields = match self {
             Self::Every(interval) => return Some(after + *interval),
@@ -122,7 +124,12 @@ impl Schedule {
     }
 
     /// The last due time after `after` and not later than `until`.
-    pub fn last(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    pub fn latest_due(
+        &self,
+        after: Timestamp,
+        until: Timestamp,
+        zone: &TimeZone,
+    ) -> Option<Timestamp> {
         let fields = match self {
             Self::Every(interval) => {
                 let periods = until.duration_since(after).as_secs() / interval.as_secs().max(1);
@@ -159,26 +166,26 @@ enum Mismatch {
 
 impl Fields {
     fn mismatch(&self, local: &Zoned) -> Option<Mismatch> {
-        let has = |bits: u64, number: i8| bits >> number & 1 == 1;
-        let day = has(self.days, local.day());
-        let weekday = has(self.weekdays, local.weekday().to_sunday_zero_offset());
+        let is_allowed = |bits: u64, number: i8| bits >> number & 1 == 1;
+        let day = is_allowed(self.days, local.day());
+        let weekday = is_allowed(self.weekdays, local.weekday().to_sunday_zero_offset());
         let matches_day = if self.has_day_wildcard {
             day && weekday
         } else {
             day || weekday
         };
-        if !has(self.months, local.month()) || !matches_day {
+        if !is_allowed(self.months, local.month()) || !matches_day {
             return Some(Mismatch::Day);
         }
-        if !has(self.hours, local.hour()) {
+        if !is_allowed(self.hours, local.hour()) {
             return Some(Mismatch::Hour);
         }
-        (!has(self.minutes, local.minute())).then_some(Mismatch::Minute)
+        (!is_allowed(self.minutes, local.minute())).then_some(Mismatch::Minute)
     }
 }
 
 /// Parses one cron field. Returns the allowed numbers as a bit set, and whether the field is `*`.
-fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> {
+fn parse_field(text: &str, range: &FieldRange) -> Result<(u64, bool), ScheduleError> {
     let (mut bits, mut is_wildcard) = (0, false);
     for part in text.split(',') {
         let (numbers, step) = match part.split_once('/') {
@@ -190,9 +197,9 @@ fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> 
             _ if is_star => (range.min, range.max),
             Some((first, last)) => (number(first, range.names)?, number(last, range.names)?),
             None => {
-                let only = number(numbers, range.names)?;
+                let start = number(numbers, range.names)?;
                 // `5/10` means every tenth number from 5 up to the field's maximum.
-                (only, if step.is_some() { range.max } else { only })
+                (start, if step.is_some() { range.max } else { start })
             }
         };
         let error = if first < range.min {
@@ -226,6 +233,7 @@ fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> 
     Ok((bits, is_wildcard))
 }
 
+/// Parses a number, or one of the `names` of months or weekdays.
 fn number(text: &str, names: &[&str]) -> Result<u32, ScheduleError> {
     if let Some(at) = names
         .iter()
@@ -248,9 +256,9 @@ fn parse_every(text: &str) -> Result<Schedule, ScheduleError> {
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(error)?;
         let amount: i64 = rest[..digits].parse().map_err(|_| error())?;
-        let unit = rest[digits..].find(|c: char| c.is_ascii_digit());
-        let (unit, left) = rest[digits..].split_at(unit.unwrap_or(rest.len() - digits));
-        let factor = match unit {
+        let unit_len = rest[digits..].find(|c: char| c.is_ascii_digit());
+        let (unit, after_unit) = rest[digits..].split_at(unit_len.unwrap_or(rest.len() - digits));
+        let unit_seconds = match unit {
             "h" => 3_600,
             "m" => 60,
             "s" => 1,
@@ -258,11 +266,11 @@ fn parse_every(text: &str) -> Result<Schedule, ScheduleError> {
             _ => return Err(error()),
         };
         seconds = amount
-            .checked_mul(factor)
+            .checked_mul(unit_seconds)
             .and_then(|more| seconds.checked_add(more))
             .filter(|seconds| *seconds <= SEARCH_HORIZON.as_secs())
             .ok_or_else(error)?;
-        rest = left;
+        rest = after_unit;
     }
     if text.is_empty() {
         return Err(error());
@@ -274,24 +282,24 @@ fn parse_every(text: &str) -> Result<Schedule, ScheduleError> {
 mod tests {
     use super::*;
 
-    fn at(text: &str) -> Timestamp {
+    fn timestamp(text: &str) -> Timestamp {
         text.parse().unwrap()
     }
 
-    /// The next due times, formatted as local times of the zone.
-    fn due_times(schedule: &str, zone: &str, after: &str, times: usize) -> Vec<String> {
+    /// The next `count` due times, formatted as local times of the zone.
+    fn due_times(schedule: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
         let (schedule, zone) = (Schedule::parse(schedule).unwrap(), time_zone(zone).unwrap());
-        let mut now = at(after);
+        let mut now = timestamp(after);
         let mut found = Vec::new();
-        for _ in 0..times {
+        for _ in 0..count {
             let next = schedule.next(now, &zone).unwrap();
-            let previous = schedule.last(now, next, &zone);
+            let previous = schedule.latest_due(now, next, &zone);
             assert_eq!(
                 previous,
                 Some(next),
                 "searching backwards should find the same time"
             );
-            assert_eq!(schedule.last(next, next, &zone), None);
+            assert_eq!(schedule.latest_due(next, next, &zone), None);
             now = next;
             found.push(
                 now.to_zoned(zone.clone())
@@ -339,11 +347,11 @@ mod tests {
             assert_eq!(due_times(schedule, "UTC", new_year, 2), times, "{schedule}");
         }
         let never = Schedule::parse("0 0 30 2 *").unwrap();
-        assert_eq!(never.next(at(new_year), &TimeZone::UTC), None);
+        assert_eq!(never.next(timestamp(new_year), &TimeZone::UTC), None);
     }
 
     #[test]
-    fn a_change_of_the_clock_skips_or_repeats_an_hour() {
+    fn daylight_saving_time_skips_or_repeats_an_hour() {
         let spring = due_times("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", 1);
         assert_eq!(
             spring,
@@ -391,7 +399,8 @@ mod tests {
     #[test]
     fn an_interval_is_not_due_if_its_last_run_is_in_the_far_future() {
         let schedule = Schedule::parse("@every 1s").unwrap();
-        let (last_run, now) = (at("9999-12-30T00:00:00Z"), at("2026-01-01T00:00:00Z"));
-        assert_eq!(schedule.last(last_run, now, &TimeZone::UTC), None);
+        let last_run = timestamp("9999-12-30T00:00:00Z");
+        let now = timestamp("2026-01-01T00:00:00Z");
+        assert_eq!(schedule.latest_due(last_run, now, &TimeZone::UTC), None);
     }
 }

@@ -35,9 +35,9 @@ use super::schema::json::remove;
 use super::validate::Causes;
 use crate::store::{Revision, View};
 use columns::cells;
-use conversion::Converted;
-pub(super) use definition::rank;
+use conversion::ConversionCache;
 use definition::schemas_bytes;
+pub(super) use definition::version_sort_key;
 pub use definition::{Definition, Version};
 pub use rivals::Names;
 use structure::Schema;
@@ -45,42 +45,46 @@ use structure::Schema;
 /// The start of the store keys of all CRDs.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io/";
 
-/// The size limit of the cache of parsed CRDs. The size of a CRD is counted as the bytes of its JSON and of its parsed
-/// schemas. Most CRDs have about 20 KB of JSON, and those of the largest operators have 0.5 MB. CRDs that a request or
-/// a watch still uses do not count, because evicting them would free no memory.
+/// The size limit of the cache of parsed CRDs. The size of a CRD is the size of its JSON plus the size of its parsed
+/// schemas. Most CRDs have about 20 KB of JSON; the largest known CRDs have 0.5 MB. CRDs that a request or a watch
+/// still uses do not count, because evicting them would free no memory.
 const CACHE_BYTES_MAX: usize = 32 << 20;
-/// If all parsed schemas take this many bytes, no client's request may parse another one. Each watch keeps the schemas
-/// that it started with. Two thousand typical definitions take less than half of this.
+/// The memory limit for all parsed schemas. When it is reached, clients' requests may not parse more schemas. The limit
+/// of the cache is not enough, because each watch keeps its schemas in memory. Two thousand typical CRDs take less than
+/// half of this limit.
 const SCHEMAS_BYTES_MAX: usize = 384 << 20;
-/// Defaults that make an object up to this many times larger do not count as work. The estimate is the worst case, and
-/// real objects grow far less. Without this, lists of real objects would be rendered in tiny batches.
-const GROWTH_IGNORED: usize = 32;
+/// [`Resource::decode_work_bytes`] estimates how much defaults can enlarge an object, and divides the growth by this
+/// number. The estimate is the worst case, and real objects grow far less. Without the division, lists of real objects
+/// would be rendered in tiny batches.
+const GROWTH_DIVISOR: usize = 32;
 
 /// The most recently used CRDs in parsed form, by name. The cache cannot return stale data, because an entry is used
 /// only if the stored JSON is still the JSON that the entry was parsed from.
 static CACHE: Mutex<DefinitionCache> = Mutex::new(DefinitionCache {
-    clock: 0,
+    lookup_count: 0,
     definitions: BTreeMap::new(),
 });
 
 struct DefinitionCache {
-    /// Counts the look-ups.
-    clock: u64,
-    /// Each definition with the `clock` value of its last use.
+    /// The number of look-ups so far. It serves as the time at which a definition is used.
+    lookup_count: u64,
+    /// Each definition with the `lookup_count` value of its last use.
     definitions: BTreeMap<String, (u64, Arc<Definition>)>,
 }
 
 impl DefinitionCache {
     /// The definition that was parsed from exactly this JSON.
     fn get(&mut self, name: &str, source: &Bytes) -> Option<Arc<Definition>> {
-        self.clock += 1;
+        self.lookup_count += 1;
         let (last_used, definition) = self.definitions.get_mut(name)?;
-        *last_used = self.clock;
-        definition.is_from(source).then(|| definition.clone())
+        *last_used = self.lookup_count;
+        definition
+            .is_parsed_from(source)
+            .then(|| definition.clone())
     }
 
-    /// Removes and returns the least recently used definitions that nothing else uses, until the rest of them take no
-    /// more than `bytes_max`.
+    /// Removes and returns the least recently used definitions that nothing else uses, until the remaining unused
+    /// definitions take at most `bytes_max` bytes.
     fn evict(&mut self, bytes_max: usize) -> Vec<Arc<Definition>> {
         let all = self.definitions.iter();
         let unused = all.filter(|(_, (_, definition))| Arc::strong_count(definition) == 1);
@@ -107,30 +111,32 @@ impl DefinitionCache {
     }
 }
 
-/// Locks the cache. Raft's thread uses it too, so no definition is parsed or dropped while it is locked.
-fn cache() -> MutexGuard<'static, DefinitionCache> {
+/// Locks the cache. The thread that runs Raft takes this lock too and must not wait long. So callers must not parse or
+/// drop a definition while they hold the lock.
+fn lock_cache() -> MutexGuard<'static, DefinitionCache> {
     CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Parses a stored CRD, or takes it from the cache; `None` if it cannot be parsed.
-pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
-    let cached = cache().get(name, source);
+pub fn load_definition(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
+    let cached = lock_cache().get(name, source);
     if cached.is_some() {
         return cached;
     }
     let definition = Arc::new(Definition::read(source).ok()?);
     let replaced = {
-        let mut locked = cache();
-        let entry = (locked.clock, definition.clone());
+        let mut locked = lock_cache();
+        let entry = (locked.lookup_count, definition.clone());
         locked.definitions.insert(name.to_owned(), entry)
     };
+    // Drop the old definition only now, after the lock was released.
     drop(replaced);
     shrink_cache();
     Some(definition)
 }
 
 fn shrink_cache() {
-    let evicted = cache().evict(CACHE_BYTES_MAX);
+    let evicted = lock_cache().evict(CACHE_BYTES_MAX);
     drop(evicted);
 }
 
@@ -138,7 +144,7 @@ fn shrink_cache() {
 pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Resource> {
     let name = format!("{plural}.{group}");
     let record = view.get(&format!("{DEFINITIONS}/{name}"))?;
-    let definition = read(&name, &record.value)?;
+    let definition = load_definition(&name, &record.value)?;
     let version_index = definition.versions.iter().position(|candidate| {
         if version.is_empty() {
             candidate.storage
@@ -149,7 +155,7 @@ pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Res
     let resource = Resource {
         version_index: version_index?,
         definition,
-        converted: Converted::default(),
+        conversions: ConversionCache::default(),
     };
     resource.definition.established.then_some(resource)
 }
@@ -180,8 +186,8 @@ pub fn definitions_version(view: &View) -> (usize, Revision) {
     let revisions = view
         .range(DEFINITIONS)
         .map(|(_, record)| record.mod_revision);
-    revisions.fold((0, 0), |(count, last), revision| {
-        (count + 1, last.max(revision))
+    revisions.fold((0, 0), |(count, newest), revision| {
+        (count + 1, newest.max(revision))
     })
 }
 
@@ -190,30 +196,32 @@ pub fn definitions_in_group<'a>(
     view: &'a View,
     group: &'a str,
 ) -> impl Iterator<Item = (&'a str, Arc<Definition>)> {
-    stored_definitions(view, Some(group)).filter_map(|(name, text)| Some((name, read(name, text)?)))
+    let stored = stored_definitions(view, Some(group));
+    stored.filter_map(|(name, text)| Some((name, load_definition(name, text)?)))
 }
 
 /// The number of versions in all definitions except the one with this name.
 pub(super) fn count_other_versions(view: &View, own_name: &str) -> usize {
     let others = stored_definitions(view, None).filter(|(name, _)| *name != own_name);
-    let counts = others.filter_map(|(name, text)| Some(read(name, text)?.versions.len()));
+    let counts =
+        others.filter_map(|(name, text)| Some(load_definition(name, text)?.versions.len()));
     counts.sum()
 }
 
 /// All served versions of the custom resources in a group, or in all groups. The result is ordered by group.
 pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
     let definitions = stored_definitions(view, group).filter_map(|(name, text)| {
-        let definition = read(name, text)?;
+        let definition = load_definition(name, text)?;
         definition.established.then_some(definition)
     });
     let mut definitions: Vec<_> = definitions.collect();
     definitions.sort_by(|a, b| (&a.group, &a.plural).cmp(&(&b.group, &b.plural)));
     let versions = definitions.into_iter().flat_map(|definition| {
-        let served: Vec<usize> = definition.served().collect();
+        let served: Vec<usize> = definition.served_indexes().collect();
         served.into_iter().map(move |version_index| Resource {
             definition: definition.clone(),
             version_index,
-            converted: Converted::default(),
+            conversions: ConversionCache::default(),
         })
     });
     versions.collect()
@@ -225,7 +233,8 @@ pub struct Resource {
     definition: Arc<Definition>,
     /// The index of the version in the definition.
     version_index: usize,
-    converted: Converted,
+    /// The answers of the conversion webhook for the current request.
+    conversions: ConversionCache,
 }
 
 impl Resource {
@@ -245,24 +254,25 @@ impl Resource {
     }
 
     /// Whether the schema is already parsed. Parsing takes long, so it must not happen on the thread that Raft uses.
-    pub fn is_ready(&self) -> bool {
+    pub fn is_schema_loaded(&self) -> bool {
         self.definition.has_schemas()
     }
 
-    /// Parses the schema for a client's request. Returns false, and does not parse it, if the schemas that are in use
+    /// Parses the schema for a client's request. Returns false without parsing if the schemas that are in use already
     /// take too much memory.
     pub fn load_schema(&self) -> bool {
-        // The cache has grown by the schemas that were parsed since the last call.
+        // Schemas that were parsed since the last call may have made the cache too large.
         shrink_cache();
         let has_room = schemas_bytes() < SCHEMAS_BYTES_MAX;
         if has_room {
+            // The first call of `schema` parses the schema.
             self.schema();
         }
         has_room
     }
 
     /// The schema as the original JSON from the definition, including descriptions.
-    pub fn schema_text(&self) -> Value {
+    pub fn schema_json(&self) -> Value {
         let definition: Value =
             serde_json::from_slice(self.definition.source()).unwrap_or_default();
         let schema =
@@ -279,10 +289,10 @@ impl Resource {
         cells(&self.version().columns, object, now)
     }
 
-    /// The work of showing a stored object of this length to a client, in bytes. Defaults can make an object of a
-    /// hundred bytes as large as the largest object.
-    pub fn read_bytes(&self, stored_bytes: usize) -> usize {
-        let factor = 1 + self.definition.growth() / GROWTH_IGNORED;
+    /// Estimates how many bytes must be processed to show a stored object to a client. The result may be much more than
+    /// `stored_bytes`, because defaults can enlarge a small object up to the size limit.
+    pub fn decode_work_bytes(&self, stored_bytes: usize) -> usize {
+        let factor = 1 + self.definition.defaults_growth() / GROWTH_DIVISOR;
         let columns = self.version().columns.iter();
         let paths_bytes: usize = columns.map(|column| column.path.len()).sum();
         stored_bytes.saturating_mul(factor).min(BODY_BYTES_MAX) + paths_bytes
@@ -294,9 +304,9 @@ impl Resource {
         if self.has_converter() {
             return self.apply_cached_conversion(object);
         }
-        let stored = self.definition.storage();
-        coerce::set_defaults(object, &self.definition.schemas()[stored]);
-        if stored != self.version_index {
+        let storage_index = self.definition.storage_index();
+        coerce::set_defaults(object, &self.definition.schemas()[storage_index]);
+        if storage_index != self.version_index {
             coerce::prune_root(object, self.schema());
         }
         object["apiVersion"] = self.api_version(self.version_index).into();
@@ -320,8 +330,8 @@ impl Resource {
         Ok(unknown)
     }
 
-    /// Validates an object. Values that have not changed since `before` are not checked again. So a client can still
-    /// update an object that has a value which only an older schema allowed.
+    /// Validates an object. Values that have not changed since `before` are not checked again. So after the schema has
+    /// become stricter, a client can still update an object that contains a value that is now invalid.
     pub fn validate(&self, object: &Value, before: Option<&Value>, causes: &mut Causes) {
         let mut new_causes = Causes::default();
         values::check(object, before, self.schema(), &mut new_causes);
@@ -334,7 +344,7 @@ impl Resource {
     /// Whether a change of the object increases its generation. Changes of the metadata are ignored. Changes of the
     /// status are also ignored if the status is a subresource.
     pub fn is_new_generation(&self, object: &Value, before: &Value) -> bool {
-        let without_ignored = |object: &Value| {
+        let without_ignored_fields = |object: &Value| {
             let mut copy = object.clone();
             remove(&mut copy, "metadata");
             remove(&mut copy, "apiVersion");
@@ -343,7 +353,7 @@ impl Resource {
             }
             copy
         };
-        without_ignored(object) != without_ignored(before)
+        without_ignored_fields(object) != without_ignored_fields(before)
     }
 
     /// The values for the subresource `scale`: the desired number of replicas, the current number, and the pods'
@@ -370,11 +380,12 @@ impl Resource {
             return;
         };
         let mut target = object;
-        for step in scale.spec_replicas.split('/').skip(1) {
+        for segment in scale.spec_replicas.split('/').skip(1) {
             if !target.is_object() && !target.is_null() {
                 return;
             }
-            target = &mut target[step.replace("~1", "/").replace("~0", "~")];
+            // A JSON pointer escapes `/` as `~1` and `~` as `~0`.
+            target = &mut target[segment.replace("~1", "/").replace("~0", "~")];
         }
         *target = replicas;
     }

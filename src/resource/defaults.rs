@@ -1,5 +1,5 @@
-//! Kubernetes' defaults for Deployments, ReplicaSets, DaemonSets, StatefulSets and Secrets. The defaults of other kinds
-//! are in `defaults/`.
+//! Kubernetes' defaults for Deployments, ReplicaSets, ReplicationControllers, DaemonSets, StatefulSets and Secrets. The
+//! defaults of other kinds are in `defaults/`. Each function that is named after a kind sets the defaults of that kind.
 
 pub(crate) mod batch;
 pub(crate) mod pod;
@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::schema::json::{ensure_object, items, set_default};
+use super::schema::json::{ensure_object, items_mut, set_default};
 
 /// `apps/v1 Deployment`.
 pub(super) fn deployment(object: &mut Value) {
@@ -22,9 +22,9 @@ pub(super) fn deployment(object: &mut Value) {
     let strategy = ensure_object(spec, "strategy");
     set_default(strategy, "type", "RollingUpdate");
     if strategy["type"] == "RollingUpdate" {
-        let rolling = ensure_object(strategy, "rollingUpdate");
-        set_default(rolling, "maxUnavailable", "25%");
-        set_default(rolling, "maxSurge", "25%");
+        let rolling_update = ensure_object(strategy, "rollingUpdate");
+        set_default(rolling_update, "maxUnavailable", "25%");
+        set_default(rolling_update, "maxSurge", "25%");
     }
     template(spec);
 }
@@ -36,7 +36,8 @@ pub(super) fn replica_set(object: &mut Value) {
     template(spec);
 }
 
-/// `v1 ReplicationController`. An empty selector and empty labels default to the labels of the pod template.
+/// `v1 ReplicationController`. If its selector or its own labels are empty, they default to the labels of the pod
+/// template.
 pub(super) fn replication_controller(object: &mut Value) {
     replica_set(object);
     let labels = object["spec"]["template"]["metadata"]["labels"].clone();
@@ -59,9 +60,9 @@ pub(super) fn daemon_set(object: &mut Value) {
     let strategy = ensure_object(spec, "updateStrategy");
     set_default(strategy, "type", "RollingUpdate");
     if strategy["type"] == "RollingUpdate" {
-        let rolling = ensure_object(strategy, "rollingUpdate");
-        set_default(rolling, "maxUnavailable", 1);
-        set_default(rolling, "maxSurge", 0);
+        let rolling_update = ensure_object(strategy, "rollingUpdate");
+        set_default(rolling_update, "maxUnavailable", 1);
+        set_default(rolling_update, "maxSurge", 0);
     }
     template(spec);
 }
@@ -80,10 +81,13 @@ pub(super) fn stateful_set(object: &mut Value) {
     let retention = ensure_object(spec, "persistentVolumeClaimRetentionPolicy");
     set_default(retention, "whenDeleted", "Retain");
     set_default(retention, "whenScaled", "Retain");
-    for claim in items(spec, "volumeClaimTemplates") {
+    for claim in items_mut(spec, "volumeClaimTemplates") {
         // As in Kubernetes, a claim template is a complete object, with `apiVersion`, `kind` and `status`.
-        set_default(claim, "apiVersion", "v1");
-        set_default(claim, "kind", "PersistentVolumeClaim");
+        // Other values of the first two are replaced, because the controllers could not decode them.
+        if let Some(fields) = claim.as_object_mut() {
+            fields.insert("apiVersion".to_owned(), "v1".into());
+            fields.insert("kind".to_owned(), "PersistentVolumeClaim".into());
+        }
         set_default(ensure_object(claim, "spec"), "volumeMode", "Filesystem");
         set_default(ensure_object(claim, "status"), "phase", "Pending");
     }
@@ -94,18 +98,18 @@ pub(super) fn stateful_set(object: &mut Value) {
 pub(super) fn template(spec: &mut Value) {
     let template = ensure_object(spec, "template");
     ensure_object(template, "metadata");
-    pod::template(ensure_object(template, "spec"));
+    pod::template_spec(ensure_object(template, "spec"));
 }
 
 /// `v1 Secret`. Sets the default type, and moves `stringData` into `data`.
 pub(super) fn secret(object: &mut Value) {
     set_default(object, "type", "Opaque");
     let members = object.as_object_mut();
-    let Some(Value::Object(texts)) = members.and_then(|members| members.remove("stringData"))
+    let Some(Value::Object(string_data)) = members.and_then(|members| members.remove("stringData"))
     else {
         return;
     };
-    for (key, text) in texts {
+    for (key, text) in string_data {
         let text = text.as_str().unwrap_or_default();
         ensure_object(object, "data")[key] = STANDARD.encode(text).into();
     }

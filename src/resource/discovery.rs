@@ -1,5 +1,6 @@
-//! API discovery: lists the resources that the server offers. There is the aggregated form for current kubectl
-//! versions, and the older form that `drain`, `can-i` and most libraries still use.
+//! API discovery: lists the resources that the server offers. Discovery has two forms. The *aggregated* form lists the
+//! resources of all groups in one document; current kubectl versions use it. The *older* form has one document for each
+//! group and version; `kubectl drain`, `kubectl auth can-i` and most libraries still use it.
 //!
 //! The documents are built from the registry (the table of built-in kinds, see `kinds/registry.rs`) and from the
 //! CustomResourceDefinitions. A custom resource never shares an API group with a built-in kind. The documents do not
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::custom::{Resource, rank};
+use super::custom::{Resource, version_sort_key};
 use super::kinds::registry::{Row, Subresource, served};
 pub use super::version::KUBERNETES_MINOR;
 
@@ -22,7 +23,7 @@ pub fn git_version(version: &str) -> String {
     format!("v1.{KUBERNETES_MINOR}.0+kagero.{version}")
 }
 
-/// `/api` (`is_core`) or `/apis`, as `apidiscovery.k8s.io/v2 APIGroupDiscoveryList`.
+/// The aggregated form (`APIGroupDiscoveryList`) of `/api` if `is_core` is true, and of `/apis` otherwise.
 pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
     let item = |(group, rows): &(&str, Vec<Row<'_>>)| {
         let versions: Vec<Value> = versions(rows, group)
@@ -58,10 +59,10 @@ fn aggregated_version(rows: &[Row<'_>], group: &str, version: &str) -> Value {
 
 fn aggregated_resource(kind: &Row<'_>) -> Value {
     let subresource = |subresource: &Subresource| {
-        let (group, version, sub_kind) = kind_of(subresource, kind);
+        let (group, version, subresource_kind) = group_version_kind(subresource, kind);
         json!({
             "subresource": subresource.name,
-            "responseKind": {"group": group, "version": version, "kind": sub_kind},
+            "responseKind": {"group": group, "version": version, "kind": subresource_kind},
             "verbs": subresource.verbs,
         })
     };
@@ -93,7 +94,7 @@ pub fn api_group_list(custom: &[Resource]) -> Value {
     let groups: Vec<Value> = by_group(rows(custom))
         .into_iter()
         .filter(|(name, _)| !name.is_empty())
-        .map(|(name, rows)| group(&rows, name))
+        .map(|(name, rows)| group_entry(&rows, name))
         .chain([measured::group()])
         .collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
@@ -108,7 +109,7 @@ pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
         let group = if is_metrics {
             measured::group()
         } else {
-            group(&rows, name)
+            group_entry(&rows, name)
         };
         let mut object = Map::new();
         object.insert("kind".into(), "APIGroup".into());
@@ -118,7 +119,8 @@ pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
     })
 }
 
-fn group(rows: &[Row<'_>], name: &str) -> Value {
+/// A group's entry in the older form.
+fn group_entry(rows: &[Row<'_>], name: &str) -> Value {
     let version =
         |version: &&str| json!({"groupVersion": format!("{name}/{version}"), "version": version});
     let versions: Vec<Value> = versions(rows, name).iter().map(version).collect();
@@ -131,7 +133,9 @@ pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Opt
         return Some(measured::resources());
     }
     let rows = rows(custom);
-    let resources: Vec<Value> = rows_in(&rows, group, version).flat_map(resources).collect();
+    let resources: Vec<Value> = rows_in(&rows, group, version)
+        .flat_map(resource_entries)
+        .collect();
     if resources.is_empty() {
         return None;
     }
@@ -150,22 +154,22 @@ pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Opt
 
 /// The entries for a resource and its subresources. A subresource's entry has a group and a version only if they
 /// differ from the group and version of the resource.
-fn resources<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
-    let mut main = json!({
+fn resource_entries<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
+    let mut resource_entry = json!({
         "name": kind.plural,
         "singularName": kind.singular,
         "namespaced": kind.namespaced,
         "kind": kind.kind,
         "verbs": kind.verbs,
     });
-    add_aliases(&mut main, kind);
+    add_aliases(&mut resource_entry, kind);
     let subresource = |subresource: &Subresource| {
-        let (group, version, sub_kind) = kind_of(subresource, kind);
+        let (group, version, subresource_kind) = group_version_kind(subresource, kind);
         let mut resource = json!({
             "name": format!("{}/{}", kind.plural, subresource.name),
             "singularName": "",
             "namespaced": kind.namespaced,
-            "kind": sub_kind,
+            "kind": subresource_kind,
             "verbs": subresource.verbs,
         });
         if (group, version) != (kind.group, kind.version) {
@@ -174,18 +178,22 @@ fn resources<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
         }
         resource
     };
-    std::iter::once(main).chain(kind.subresources.iter().map(subresource))
+    std::iter::once(resource_entry).chain(kind.subresources.iter().map(subresource))
 }
 
 /// The group, version and kind of a subresource. If `subresource.kind` is empty, as for the status of a custom
 /// resource, the values of the parent resource are used.
-fn kind_of<'a>(subresource: &'a Subresource, kind: &Row<'a>) -> (&'a str, &'a str, &'a str) {
+fn group_version_kind<'a>(
+    subresource: &'a Subresource,
+    kind: &Row<'a>,
+) -> (&'a str, &'a str, &'a str) {
     if subresource.kind.is_empty() {
         return (kind.group, kind.version, kind.kind);
     }
     (subresource.group, subresource.version, subresource.kind)
 }
 
+/// Adds `shortNames` and `categories` to a resource's entry, unless they are empty.
 fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
     let (short_names, categories) = match kind.rules.custom {
         Some(custom) => {
@@ -201,7 +209,7 @@ fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
     }
 }
 
-/// The rows of all resources: first the built-in resources, then the custom resources.
+/// The descriptions ([`Row`]s) of all resources: first the built-in resources, then the custom resources.
 fn rows(custom: &[Resource]) -> Vec<Row<'_>> {
     let mut rows: Vec<Row<'_>> = served().copied().collect::<Vec<_>>();
     rows.extend(custom.iter().map(Resource::row));
@@ -217,8 +225,8 @@ fn rows_in<'a, 'b>(
     rows.iter().filter(is_in_version)
 }
 
-/// Groups the rows by API group, in order of first appearance. There may be thousands of groups, one for each
-/// definition.
+/// Groups the rows by API group, in order of first appearance. A map finds each row's group, because there may be
+/// thousands of groups: one for each CustomResourceDefinition.
 fn by_group(rows: Vec<Row<'_>>) -> Vec<(&str, Vec<Row<'_>>)> {
     let (mut group_indexes, mut groups) = (BTreeMap::new(), Vec::new());
     for row in rows {
@@ -236,7 +244,7 @@ fn versions<'a>(rows: &[Row<'a>], group: &str) -> Vec<&'a str> {
     let in_group = rows.iter().filter(|kind| kind.group == group);
     let versions: BTreeSet<&str> = in_group.map(|kind| kind.version).collect();
     let mut versions = Vec::from_iter(versions);
-    versions.sort_by_cached_key(|version| rank(version));
+    versions.sort_by_cached_key(|version| version_sort_key(version));
     versions
 }
 
@@ -271,8 +279,8 @@ mod tests {
         let groups = aggregated(false, &[]);
         let apps = &groups["items"][0];
         assert_eq!(apps["metadata"]["name"], "apps");
-        let scale = find_by(&apps["versions"][0]["resources"], "resource", "deployments");
-        let scale = find_by(&scale["subresources"], "subresource", "scale");
+        let deployments = find_by(&apps["versions"][0]["resources"], "resource", "deployments");
+        let scale = find_by(&deployments["subresources"], "subresource", "scale");
         assert_eq!(scale["responseKind"]["group"], "autoscaling");
         assert_eq!(scale["verbs"], json!(["get", "patch", "update"]));
     }
@@ -307,7 +315,7 @@ mod tests {
 
     #[test]
     fn both_forms_name_every_resource() {
-        let mut names_by_form = [Vec::new(), Vec::new()];
+        let (mut aggregated_names, mut older_names) = (Vec::new(), Vec::new());
         for is_core in [true, false] {
             let list = aggregated(is_core, &[]);
             let items = list["items"].as_array().unwrap().iter();
@@ -315,17 +323,17 @@ mod tests {
             let items = items.filter(|item| item["metadata"]["name"] != measured::GROUP);
             for version in items.flat_map(|item| item["versions"].as_array().unwrap()) {
                 for resource in version["resources"].as_array().unwrap() {
-                    names_by_form[0].push(resource["resource"].as_str().unwrap().to_owned());
+                    aggregated_names.push(resource["resource"].as_str().unwrap().to_owned());
                 }
             }
         }
         for kind in served() {
             let list = api_resource_list(kind.group, kind.version, &[]).unwrap();
             find_by(&list["resources"], "name", kind.plural);
-            names_by_form[1].push(kind.plural.to_owned());
+            older_names.push(kind.plural.to_owned());
         }
-        names_by_form[0].sort();
-        names_by_form[1].sort();
-        assert_eq!(names_by_form[0], names_by_form[1]);
+        aggregated_names.sort();
+        older_names.sort();
+        assert_eq!(aggregated_names, older_names);
     }
 }

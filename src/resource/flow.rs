@@ -1,10 +1,9 @@
-//! API Priority and Fairness (FlowSchemas and PriorityLevelConfigurations): which requests go first on an overloaded
-//! node.
-//! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
+//! API Priority and Fairness (FlowSchemas and PriorityLevelConfigurations): decides which requests an overloaded node
+//! serves first. <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 //!
 //! [`Schemas`] assigns each request to a priority level and to a flow. A flow is a group of requests, for example all
-//! requests of one user. [`Seats`] decides whether a request is served now, waits, or is refused. The code that
-//! waits is in `http/flow.rs`.
+//! requests of one user. [`Seats`] decides whether a request is served now, waits, or is refused. This module only
+//! decides; `http/flow.rs` makes the requests wait.
 
 mod seats;
 #[cfg(test)]
@@ -20,7 +19,7 @@ use serde_json::Value;
 pub use seats::{Refusal, Seats, Ticket};
 
 use super::fnv;
-use super::rbac::{self, Access, SERVICE_ACCOUNT, Target, User};
+use super::rbac::{self, Access, SERVICE_ACCOUNT_PREFIX, Target, User};
 use crate::store::View;
 
 /// The API group of FlowSchemas and PriorityLevelConfigurations.
@@ -35,10 +34,11 @@ pub struct Schema {
     pub name: String,
     /// Its UID.
     pub uid: Bytes,
-    /// The name of its level.
+    /// The name of its priority level.
     pub level: String,
-    /// The UID of its level.
+    /// The UID of its priority level.
     pub level_uid: Bytes,
+    /// Schemas with a lower value are tried first.
     precedence: u64,
     /// How requests are split into flows: `ByUser`, `ByNamespace`, or "" if all matching requests form a single flow.
     distinguisher: String,
@@ -60,14 +60,14 @@ struct Rule {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Subject {
-    user: Option<Named>,
-    group: Option<Named>,
-    service_account: Option<Named>,
+    user: Option<SubjectName>,
+    group: Option<SubjectName>,
+    service_account: Option<SubjectName>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct SubjectName {
     namespace: String,
     name: String,
 }
@@ -81,21 +81,21 @@ struct ResourceRule {
     namespaces: Vec<String>,
 }
 
-/// The objects of one kind, by name.
+/// FlowSchemas or PriorityLevelConfigurations as JSON, by name.
 pub type Objects = BTreeMap<String, Value>;
 
-/// The FlowSchemas and the PriorityLevelConfigurations in a view. `plan/read_by_all.rs` limits their number and size.
+/// Reads `[FlowSchemas, PriorityLevelConfigurations]` from a view. `plan/read_by_all.rs` limits their number and size.
 pub fn stored_objects(view: &View) -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|plural| {
         let prefix = format!("{plural}.{GROUP}/");
         view.range(&prefix)
             .filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok())
-            .map(|object| (text(&object["metadata"]["name"]), object))
+            .map(|object| (string_or_empty(&object["metadata"]["name"]), object))
             .collect()
     })
 }
 
-fn text(value: &Value) -> String {
+fn string_or_empty(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
@@ -104,14 +104,14 @@ impl Schemas {
     pub fn new(schemas: &Objects, levels: &Objects) -> Self {
         let parse_schema = |(name, object): (&String, &Value)| {
             let spec = &object["spec"];
-            let level = text(&spec["priorityLevelConfiguration"]["name"]);
+            let level = string_or_empty(&spec["priorityLevelConfiguration"]["name"]);
             Some(Arc::new(Schema {
                 name: name.clone(),
-                uid: text(&object["metadata"]["uid"]).into(),
-                level_uid: text(&levels.get(&level)?["metadata"]["uid"]).into(),
+                uid: string_or_empty(&object["metadata"]["uid"]).into(),
+                level_uid: string_or_empty(&levels.get(&level)?["metadata"]["uid"]).into(),
                 level,
                 precedence: spec["matchingPrecedence"].as_u64()?,
-                distinguisher: text(&spec["distinguisherMethod"]["type"]),
+                distinguisher: string_or_empty(&spec["distinguisherMethod"]["type"]),
                 rules: Vec::deserialize(&spec["rules"]).ok()?,
             }))
         };
@@ -121,7 +121,7 @@ impl Schemas {
         Self(sorted)
     }
 
-    /// The first FlowSchema that matches a request. For an administrator it is always `exempt`.
+    /// The first FlowSchema that matches a request. An administrator always gets the FlowSchema `exempt`.
     pub fn find(&self, user: &User, access: &Access<'_>) -> Option<&Arc<Schema>> {
         if user.is_master() {
             return self.0.iter().find(|schema| schema.name == EXEMPT);
@@ -135,14 +135,14 @@ impl Schemas {
 
 impl Schema {
     /// The hash that identifies the flow of a request.
-    pub fn flow(&self, user: &User, access: &Access<'_>) -> u64 {
+    pub fn flow_hash(&self, user: &User, access: &Access<'_>) -> u64 {
         let flow_name = match (self.distinguisher.as_str(), access.target) {
             ("ByUser", _) => user.name.as_str(),
             ("ByNamespace", Target::Resource { namespace, .. }) => namespace,
             _ => "",
         };
         let parts = [self.name.as_bytes(), b"/", flow_name.as_bytes()];
-        parts.into_iter().fold(fnv::OFFSET, fnv::hash)
+        parts.into_iter().fold(fnv::INITIAL_STATE, fnv::hash)
     }
 }
 
@@ -183,7 +183,7 @@ impl Subject {
                 .iter()
                 .any(|group| matches_name(&subject.name, group)),
             (.., Some(subject)) => {
-                let account = user.name.strip_prefix(SERVICE_ACCOUNT);
+                let account = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX);
                 let account = account.and_then(|account| account.split_once(':'));
                 account.is_some_and(|(namespace, name)| {
                     namespace == subject.namespace && matches_name(&subject.name, name)

@@ -7,17 +7,18 @@
 const PATH_BYTES_MAX: usize = 255;
 /// The maximum length of the tag in bytes, as the reference format defines it.
 const TAG_BYTES_MAX: usize = 128;
-/// Hexadecimal digits of a SHA-256.
+/// The number of hexadecimal digits in a SHA-256 hash.
 const SHA256_DIGITS: usize = 64;
 /// Known digest algorithms, with their number of hexadecimal digits.
-const DIGESTS: [(&str, usize); 3] = [("sha256", SHA256_DIGITS), ("sha384", 96), ("sha512", 128)];
+const DIGEST_ALGORITHMS: [(&str, usize); 3] =
+    [("sha256", SHA256_DIGITS), ("sha384", 96), ("sha512", 128)];
 
 /// The parts of an image reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference<'a> {
     /// The registry's host and optional port. If `None`, the container runtime chooses the registry.
     pub registry: Option<&'a str>,
-    /// `library/busybox`, as written.
+    /// For example `library/busybox`. The path is not normalised.
     pub path: &'a str,
     /// For example `1.36`. A reference with neither a tag nor a digest means the tag `latest`.
     pub tag: Option<&'a str>,
@@ -34,17 +35,17 @@ pub enum ReferenceError {
     /// A scheme such as `https://` before the registry.
     #[error("invalid reference format: an image's name has no https:// or the like before it")]
     Scheme,
-    /// 64 hexadecimal digits alone are an image id.
+    /// The text consists of 64 hexadecimal digits, so it is an image id.
     #[error("invalid repository name: 64 hexadecimal digits are an id, not a name")]
     Id,
-    /// Anything else.
+    /// Any other violation of the format.
     #[error("invalid reference format: expected [registry[:port]/]name[:tag][@digest]")]
     Format,
 }
 
 /// Splits an image reference into its parts.
 pub fn parse(text: &str) -> Result<Reference<'_>, ReferenceError> {
-    if text.len() == SHA256_DIGITS && text.bytes().all(is_hex) {
+    if text.len() == SHA256_DIGITS && text.bytes().all(is_lowercase_hex) {
         return Err(ReferenceError::Id);
     }
     if text.contains("://") {
@@ -65,9 +66,9 @@ pub fn parse(text: &str) -> Result<Reference<'_>, ReferenceError> {
     if path.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err(ReferenceError::Uppercase);
     }
-    let is_valid = registry.is_none_or(is_host_and_port)
+    let is_valid = registry.is_none_or(is_host_with_optional_port)
         && path.len() <= PATH_BYTES_MAX
-        && path.split('/').all(is_component)
+        && path.split('/').all(is_path_component)
         && tag.is_none_or(is_tag)
         && digest.is_none_or(is_digest);
     let reference = Reference {
@@ -86,8 +87,8 @@ fn is_registry(first: &str) -> bool {
         || first.bytes().any(|b| b.is_ascii_uppercase())
 }
 
-fn is_host_and_port(text: &str) -> bool {
-    let is_port = |text: &str| {
+fn is_host_with_optional_port(text: &str) -> bool {
+    let is_empty_or_port_suffix = |text: &str| {
         let port = text.strip_prefix(':');
         text.is_empty()
             || port.is_some_and(|p| !p.is_empty() && p.bytes().all(|b| b.is_ascii_digit()))
@@ -97,7 +98,9 @@ fn is_host_and_port(text: &str) -> bool {
             return false;
         };
         let is_ipv6_char = |b: u8| b.is_ascii_hexdigit() || b == b':';
-        return !address.is_empty() && address.bytes().all(is_ipv6_char) && is_port(port);
+        return !address.is_empty()
+            && address.bytes().all(is_ipv6_char)
+            && is_empty_or_port_suffix(port);
     }
     let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
     let is_label = |label: &str| {
@@ -108,11 +111,11 @@ fn is_host_and_port(text: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    host.split('.').all(is_label) && is_port(port)
+    host.split('.').all(is_label) && is_empty_or_port_suffix(port)
 }
 
 /// Whether the text consists of lower-case letters and digits, with `.`, `_`, `__` or any number of `-` between them.
-fn is_component(text: &str) -> bool {
+fn is_path_component(text: &str) -> bool {
     let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
@@ -126,21 +129,23 @@ fn is_component(text: &str) -> bool {
 }
 
 fn is_tag(text: &str) -> bool {
-    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word_char = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     text.len() <= TAG_BYTES_MAX
-        && text.bytes().next().is_some_and(is_word)
-        && text.bytes().all(|b| is_word(b) || b == b'.' || b == b'-')
+        && text.bytes().next().is_some_and(is_word_char)
+        && text
+            .bytes()
+            .all(|b| is_word_char(b) || b == b'.' || b == b'-')
 }
 
 fn is_digest(text: &str) -> bool {
     let matches_algorithm = |(name, digits): &(&str, usize)| {
         let hash = text.strip_prefix(name).and_then(|t| t.strip_prefix(':'));
-        hash.is_some_and(|hash| hash.len() == *digits && hash.bytes().all(is_hex))
+        hash.is_some_and(|hash| hash.len() == *digits && hash.bytes().all(is_lowercase_hex))
     };
-    DIGESTS.iter().any(matches_algorithm)
+    DIGEST_ALGORITHMS.iter().any(matches_algorithm)
 }
 
-fn is_hex(byte: u8) -> bool {
+fn is_lowercase_hex(byte: u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
@@ -194,7 +199,7 @@ mod tests {
             assert_eq!(parse(text), Err(reason), "{text}");
         }
         let long_path = "a".repeat(PATH_BYTES_MAX + 1);
-        let tag = format!("a:{}", "t".repeat(TAG_BYTES_MAX + 1));
+        let long_tag = format!("a:{}", "t".repeat(TAG_BYTES_MAX + 1));
         let short_digest = format!("a@sha256:{}", &HASH[1..]);
         for text in [
             "",
@@ -224,7 +229,7 @@ mod tests {
             "docker.io:/a",
             "docker.io:x/a",
             &long_path,
-            &tag,
+            &long_tag,
             &short_digest,
         ] {
             assert_eq!(parse(text), Err(Format), "{text:?}");

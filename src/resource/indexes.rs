@@ -1,8 +1,10 @@
-//! [`Indexes`]: a set of completion indexes of an Indexed Job, in the form of its status: `1,3-5,7`.
+//! [`Indexes`]: a set of completion indexes of an Indexed Job, and the text format that the Job's status uses for such
+//! a set: `1,3-5,7`.
 
 use std::fmt;
 
-/// A set of non-negative numbers. They are stored as intervals, because a Job may have two billion indexes.
+/// A set of non-negative numbers. They are stored as `(first, last)` intervals, because a Job may have two billion
+/// indexes.
 ///
 /// Invariant: the intervals include both ends, are sorted, and neither overlap nor touch each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,16 +31,16 @@ impl Indexes {
                 let text = format!("indexes must be in ascending order, at {part:?}");
                 return Err(IndexesError(text));
             }
-            indexes.add(first, last);
+            indexes.append_interval(first, last);
             previous = last;
         }
         Ok(indexes)
     }
 
     /// Appends an interval. `first` must be greater than every index in the set.
-    fn add(&mut self, first: i32, last: i32) {
+    fn append_interval(&mut self, first: i32, last: i32) {
         match self.0.last_mut() {
-            Some(end) if end.1 + 1 == first => end.1 = last,
+            Some((_, previous_last)) if *previous_last + 1 == first => *previous_last = last,
             _ => self.0.push((first, last)),
         }
     }
@@ -80,7 +82,7 @@ impl Indexes {
         sizes.sum()
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -107,12 +109,13 @@ impl Indexes {
         count
     }
 
-    /// The indexes below `end`. This is needed after the number of completions was lowered.
+    /// The indexes below `end`. This is needed after a Job's `spec.completions` was lowered.
     #[must_use]
     pub fn below(&self, end: i32) -> Self {
-        let kept = self.0.iter().filter(|(first, _)| *first < end);
+        let kept_intervals = self.0.iter().filter(|(first, _)| *first < end);
         Self(
-            kept.map(|(first, last)| (*first, (*last).min(end - 1)))
+            kept_intervals
+                .map(|(first, last)| (*first, (*last).min(end - 1)))
                 .collect(),
         )
     }
@@ -125,7 +128,7 @@ impl Indexes {
         let mut merged: Vec<(i32, i32)> = Vec::new();
         for (first, last) in intervals {
             match merged.last_mut() {
-                Some(end) if first - 1 <= end.1 => end.1 = end.1.max(last),
+                Some(previous) if first - 1 <= previous.1 => previous.1 = previous.1.max(last),
                 _ => merged.push((first, last)),
             }
         }
@@ -134,11 +137,11 @@ impl Indexes {
 
     /// The numbers in `0..end` that are not in the set, in ascending order.
     pub fn missing(&self, end: i32) -> impl Iterator<Item = i32> {
-        let starts = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last + 1));
-        let ends = self.0.iter().map(|(first, _)| *first).chain([end]);
-        starts
-            .zip(ends)
-            .flat_map(move |(start, next)| start..next.min(end))
+        let gap_starts = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last + 1));
+        let gap_ends = self.0.iter().map(|(first, _)| *first).chain([end]);
+        gap_starts
+            .zip(gap_ends)
+            .flat_map(move |(gap_start, gap_end)| gap_start..gap_end.min(end))
     }
 }
 

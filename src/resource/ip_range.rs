@@ -14,19 +14,20 @@ pub(crate) struct Range {
 impl Range {
     /// Parses `10.43.0.0/16` or `fd00:43::/112`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let (address, bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
-        let host_bits = address_bits(address).checked_sub(bits)?;
+        let (address, prefix_bits) = text.split_once('/')?;
+        let (address, prefix_bits): (IpAddr, u32) =
+            (address.parse().ok()?, prefix_bits.parse().ok()?);
+        let host_bits = address_bits(address).checked_sub(prefix_bits)?;
         let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
         Some(Self {
-            first: in_family_of(address, to_number(address) & mask),
+            first: address_from_number(address, to_number(address) & mask),
             host_bits,
         })
     }
 
     /// The address `first + distance`.
     pub(crate) fn at(&self, distance: u128) -> IpAddr {
-        in_family_of(self.first, to_number(self.first).wrapping_add(distance))
+        address_from_number(self.first, to_number(self.first).wrapping_add(distance))
     }
 
     /// Computes `address - first`. Returns `None` if `address` is below `first`, or belongs to the other IP family.
@@ -58,9 +59,9 @@ fn to_number(address: IpAddr) -> u128 {
     }
 }
 
-/// The address with this number, in the same family as `other`.
-fn in_family_of(other: IpAddr, number: u128) -> IpAddr {
-    match other {
+/// The address with this number, in the same IP family as `family_example`.
+fn address_from_number(family_example: IpAddr, number: u128) -> IpAddr {
+    match family_example {
         IpAddr::V4(_) => Ipv4Addr::from(number as u32).into(),
         IpAddr::V6(_) => Ipv6Addr::from(number).into(),
     }

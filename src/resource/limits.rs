@@ -8,21 +8,21 @@
 //! |---|---|---|
 //! | body: JSON, YAML, protobuf | [`BODY_BYTES_MAX`], [`DEPTH_MAX`], [`VALUES_MAX`], [`KEY_BYTES_MAX`] | `http/body.rs`, `schema/document.rs`, `schema/protobuf.rs` |
 //! | YAML | also [`YAML_ANCHORS_MAX`]; content repeated by aliases counts as if it had been sent | `schema/document.rs` |
-//! | patch, and the patched object | the same, and each `PATCH_…` | `patch.rs` |
+//! | patch, and the patched object | the limits of a body, and all `PATCH_…` constants | `patch.rs` |
 //! | head: request line and headers | [`HEAD_BYTES_MAX`] | `http/server.rs` |
 //! | path | [`PATH_BYTES_MAX`] | `http/adapter.rs`, `http/route.rs` |
 //! | query | [`QUERY_BYTES_MAX`], [`QUERY_PARAMETERS_MAX`] | `http/query.rs` |
 //! | `labelSelector`, `fieldSelector`, a selector in an object | [`SELECTOR_REQUIREMENTS_MAX`], [`SELECTOR_VALUES_MAX`] | `selector.rs` |
 //! | `continue` | [`CONTINUE_BYTES_MAX`] | `http/continuation.rs` |
 //! | `Accept` | [`ACCEPT_BYTES_MAX`] | `http/accept.rs` |
-//! | what a pod says about other pods | [`NEIGHBOUR_REQUIREMENTS_MAX`] | `validate/affinity.rs` |
+//! | a pod's affinity, anti-affinity and topology spread | [`NEIGHBOUR_REQUIREMENTS_MAX`] | `validate/affinity.rs` |
 //! | defaults that the schema of a custom resource adds | [`VALUES_MAX`], [`BODY_BYTES_MAX`] | `custom/coerce.rs` |
-//! | schemas and rules in CEL: text, nesting, memory, steps | each in its own file | `custom/pattern.rs`, `custom/values.rs`, `cel.rs`, `cel/parse.rs`, `custom/expressions.rs` |
-//! | paths, columns, versions and names of a definition | number and bytes, in its file | `custom/definition_rules.rs` |
-//! | parsed schemas of all definitions that requests and watches use | bytes, in its file; refused with 429 | `custom.rs` |
-//! | the texts in a table row of a custom resource | bytes, in its file; longer texts are cut | `custom/columns.rs` |
-//! | custom resources in an OpenAPI document | bytes, in its file; further ones are left out | `discovery/openapi/parts.rs` |
-//! | all quotas of a namespace, all admission policies, all definitions, all APIServices | number and bytes, in its file | `plan/read_by_all.rs` |
+//! | schemas and rules in CEL: text, nesting, memory, steps | defined where they are checked | `custom/pattern.rs`, `custom/values.rs`, `cel.rs`, `cel/parse.rs`, `custom/expressions.rs` |
+//! | paths, columns, versions and names of a CustomResourceDefinition | number and bytes, defined where they are checked | `custom/definition_rules.rs` |
+//! | parsed schemas of all definitions that requests and watches use | bytes, defined where they are checked; refused with 429 | `custom.rs` |
+//! | the texts in a table row of a custom resource | bytes, defined where they are checked; longer texts are cut | `custom/columns.rs` |
+//! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out | `discovery/openapi/parts.rs` |
+//! | all quotas of a namespace, all admission policies, all definitions, all APIServices | number and bytes, defined where they are checked | `plan/read_by_all.rs` |
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
 //!
 //! Other files check whether an object is valid for its kind, and limit what all requests together may use.
@@ -45,9 +45,9 @@ pub const VALUES_MAX: usize = 50_000;
 
 /// The number of parser events that the aliases of a YAML text may expand to, for each byte of the text. A scalar is
 /// one event; an object or a list is two.
-pub const YAML_REPLAYED_PER_BYTE: usize = 8;
+pub const YAML_ALIAS_EVENTS_PER_BYTE: usize = 8;
 /// The number of events that aliases may always expand to, however short the text is.
-pub const YAML_REPLAYED_MIN: usize = 4_096;
+pub const YAML_ALIAS_EVENTS_MIN: usize = 4_096;
 
 /// Longest field name or map key, in bytes. The longest keys in Kubernetes (of labels and annotations) have 317 bytes.
 pub const KEY_BYTES_MAX: usize = 1_024;
@@ -59,7 +59,7 @@ pub const YAML_ANCHORS_MAX: usize = 1_000;
 pub const PATCH_OPERATIONS_MAX: usize = 10_000;
 
 /// How much all `copy` operations of one JSON patch may copy, in approximate bytes of JSON: twice the largest object.
-/// Copies of copies grow exponentially, and Kubernetes limits them for the same reason.
+/// The limit is needed because copies of copies grow exponentially. Kubernetes has such a limit too.
 pub const PATCH_COPIED_BYTES_MAX: usize = BODY_BYTES_MAX;
 
 /// How many list elements all operations of one JSON patch may move. An insert at the front of a list moves all its
@@ -69,7 +69,7 @@ pub const PATCH_SHIFTED_ELEMENTS_MAX: usize = 10_000_000;
 /// How many values all operations of one JSON patch may insert or move. Each of these values is visited to check its
 /// depth. Without this limit, 10,000 operations could move one large object back and forth. Checking this many values
 /// takes about 0.1 s.
-pub const PATCH_PLACED_VALUES_MAX: usize = 1_000_000;
+pub const PATCH_WRITTEN_VALUES_MAX: usize = 1_000_000;
 
 /// How often one strategic merge patch may patch the same list element. This happens, for example, with ports that
 /// differ only in their protocol. Each repetition may have to search the whole element.
@@ -80,8 +80,8 @@ pub const PATCH_SAME_ELEMENT_MAX: usize = 16;
 /// Kubernetes, in an EndpointSlice, has 1,000 items.
 pub const ITEMS_MAX: usize = 1_024;
 
-/// Maximum number of owner references, not counting the controller's. A controller that adopts an object has to write
-/// all owner references again.
+/// Maximum number of owner references, not counting the reference to the object's controller. A controller that adopts
+/// an object has to write all owner references again.
 pub const OWNERS_MAX: usize = 64;
 
 /// Maximum number of finalizers of an object. Deleting a namespace involves counting the finalizers of all its objects.
@@ -93,14 +93,15 @@ pub const CAUSE_BYTES_MAX: usize = 1_024;
 /// Longest URL path, in bytes: twice the length of the longest group, resource, namespace and name together.
 pub const PATH_BYTES_MAX: usize = 2_048;
 
-/// Longest URL query, in bytes. Selectors that name some hundred objects fit.
+/// Longest URL query, in bytes. This is enough for a selector that names a few hundred objects.
 pub const QUERY_BYTES_MAX: usize = 32 * 1024;
 
 /// Longest head of a request, in bytes: the longest path, the longest query, and 16 KiB of headers. A service account's
 /// token has 1 to 2 KB.
 pub const HEAD_BYTES_MAX: usize = PATH_BYTES_MAX + QUERY_BYTES_MAX + 16 * 1024;
 
-/// Maximum number of query parameters. Kubernetes knows about 20, and each look-up searches from the start.
+/// Maximum number of query parameters. Kubernetes defines about 20 parameters. Each look-up of a parameter is a linear
+/// search.
 pub const QUERY_PARAMETERS_MAX: usize = 100;
 
 /// Maximum number of requirements in one selector. Every requirement is checked repeatedly against each listed object
@@ -116,13 +117,13 @@ pub const SELECTOR_VALUES_MAX: usize = 1_000;
 /// checks these terms against every pod that it schedules, including the pods of other users.
 pub const NEIGHBOUR_REQUIREMENTS_MAX: usize = 256;
 
-/// Longest `continue` token, in bytes. It is the base64 of a key, which has at most 400 bytes.
+/// Longest `continue` token, in bytes. The token is a base64-encoded store key, and a key has at most 400 bytes.
 pub const CONTINUE_BYTES_MAX: usize = 1_024;
 
 /// Longest `Accept` header, in bytes. kubectl sends about 200 bytes.
 pub const ACCEPT_BYTES_MAX: usize = 4_096;
 
-/// How many characters of a client's text an error message repeats: enough to recognise it.
+/// How many characters of a client's text an error message quotes. This many are enough to recognise the text.
 pub const SHOWN_CHARS_MAX: usize = 120;
 
 /// Longest error message, in bytes. A full list of errors could be megabytes long, which is too much for logs and
@@ -148,30 +149,30 @@ pub fn without_middle(text: String, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text;
     }
-    let (mut head, mut tail) = (bytes_max / 2, text.len() - bytes_max / 2);
-    while !text.is_char_boundary(head) {
-        head -= 1;
+    let (mut head_end, mut tail_start) = (bytes_max / 2, text.len() - bytes_max / 2);
+    while !text.is_char_boundary(head_end) {
+        head_end -= 1;
     }
-    while !text.is_char_boundary(tail) {
-        tail += 1;
+    while !text.is_char_boundary(tail_start) {
+        tail_start += 1;
     }
-    format!("{}…{}", &text[..head], &text[tail..])
+    format!("{}…{}", &text[..head_end], &text[tail_start..])
 }
 
 /// A limit that a document exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bound {
+pub enum Limit {
     /// [`DEPTH_MAX`].
     Depth,
     /// [`VALUES_MAX`].
     Values,
     /// [`KEY_BYTES_MAX`].
     Key,
-    /// [`BODY_BYTES_MAX`], for texts that YAML aliases repeat.
+    /// [`BODY_BYTES_MAX`], applied to the sum of all strings. YAML aliases can make that sum larger than the body.
     Text,
 }
 
-impl fmt::Display for Bound {
+impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Depth => write!(
@@ -191,49 +192,49 @@ impl fmt::Display for Bound {
     }
 }
 
-/// Where a document exceeds a limit.
+/// The error that says which limit a document exceeds, and in which field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{field}: {bound}")]
+#[error("{field}: {limit}")]
 pub struct Exceeded {
     /// The path of the field, shortened if it is long; "" for the whole document.
     pub field: String,
     /// The limit.
-    pub bound: Bound,
+    pub limit: Limit,
 }
 
 /// Counts the values and bytes of a document while it is read.
 #[derive(Debug, Default)]
-pub struct Meter {
+pub struct SizeCounter {
     values: Cell<usize>,
     text_bytes: Cell<usize>,
 }
 
-impl Meter {
+impl SizeCounter {
     /// Counts one value. `depth` is the number of lists and objects around it.
-    pub fn count_value(&self, depth: usize) -> Result<(), Bound> {
+    pub fn count_value(&self, depth: usize) -> Result<(), Limit> {
         self.values.set(self.values.get() + 1);
         if self.values.get() > VALUES_MAX {
-            return Err(Bound::Values);
+            return Err(Limit::Values);
         }
         if depth > DEPTH_MAX {
-            return Err(Bound::Depth);
+            return Err(Limit::Depth);
         }
         Ok(())
     }
 
     /// Counts the bytes of a string value.
-    pub fn count_text(&self, text: &str) -> Result<(), Bound> {
+    pub fn count_text(&self, text: &str) -> Result<(), Limit> {
         self.text_bytes.set(self.text_bytes.get() + text.len());
         if self.text_bytes.get() > BODY_BYTES_MAX {
-            return Err(Bound::Text);
+            return Err(Limit::Text);
         }
         Ok(())
     }
 
     /// Counts a field name or map key.
-    pub fn count_key(&self, key: &str) -> Result<(), Bound> {
+    pub fn count_key(&self, key: &str) -> Result<(), Limit> {
         if key.len() > KEY_BYTES_MAX {
-            return Err(Bound::Key);
+            return Err(Limit::Key);
         }
         self.count_text(key)
     }

@@ -1,7 +1,7 @@
 //! Kubernetes objects: kinds, schema, defaults, validation, patches, selectors, and the planning of requests.
 //!
-//! Everything here is a pure function: a request and a view of the store go in, a transaction and a reply come out.
-//! This module does not depend on HTTP or actors.
+//! Everything here is a pure function: the input is a request and a view (snapshot) of the store, and the output is a
+//! transaction and a reply. This module does not depend on HTTP or actors.
 
 pub mod account_token;
 pub(crate) mod admission;
@@ -40,7 +40,7 @@ pub use cache::{Cache, ObjectKey};
 pub use plan::{plan, scale_of};
 pub use request::writer::Writer;
 pub use request::{
-    Deletion, Options, PatchType, Plan, PlannedReply, Precondition, Reply, Request, ResourceName,
-    Splice, Stamp, Status, Verb,
+    Deletion, Options, PatchType, Plan, PlanInputs, PlannedReply, Precondition, Reply,
+    ReplyRevision, Request, ResourceName, Status, Verb,
 };
 pub use validate::certificates::CLIENT_SIGNER;

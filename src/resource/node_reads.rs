@@ -17,18 +17,19 @@ use super::selector::Labels;
 use super::validate::certificates::pem_blocks;
 use crate::store::{Revision, View};
 
-/// The key of the RuntimeClass handler in the result of [`NodeObjects::find`].
-pub const HANDLER: &str = "/handler";
-/// The most bytes that the lookup for one pod may read and copy. The list of all public authorities has 220 KB. A pod
-/// may have thousands of sources that select the same bundles.
-const POD_BYTES_MAX: usize = 4 << 20;
-/// The bytes that a lookup counts for each bundle and each certificate that it looks at, besides their text.
-const ITEM_BYTES: usize = 16;
+/// The key of the RuntimeClass handler in the result of [`ClusterScopedObjects::find`].
+pub const HANDLER_KEY: &str = "/handler";
+/// The maximum number of bytes that the lookup for one pod may read and copy. The limit is needed because a pod may
+/// have thousands of volume sources that select the same bundles. For comparison, the certificates of all public CAs
+/// take 220 KB.
+const LOOKUP_BYTES_MAX: usize = 4 << 20;
+/// The fixed cost of examining one bundle or certificate, in bytes. A lookup counts this in addition to the text.
+const ITEM_OVERHEAD_BYTES: usize = 16;
 
 /// The cluster-scoped objects that one pod refers to.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct NodeReads {
-    class: Option<String>,
+pub struct PodClusterRefs {
+    runtime_class: Option<String>,
     /// The pod's `clusterTrustBundle` volume sources. The list also has placeholders that stand for `podCertificate`
     /// sources (see `pod_certificate/carrier.rs`). A placeholder selects no bundle.
     bundles: Vec<ClusterTrustBundleProjection>,
@@ -36,7 +37,7 @@ pub struct NodeReads {
 
 /// The ClusterTrustBundles and RuntimeClasses of a cluster.
 #[derive(Debug, Default)]
-pub struct NodeObjects {
+pub struct ClusterScopedObjects {
     /// The number of objects and their newest revision. This pair changes whenever one of the objects changes.
     version: (usize, Revision),
     bundles: BTreeMap<String, Bundle>,
@@ -60,21 +61,28 @@ impl Bundle {
         Self {
             signer: non_empty_str(&object["spec"]["signerName"]).map(str::to_owned),
             labels: object["metadata"]["labels"].clone(),
-            certificates: blocks.iter().map(|der| pem(der)).collect(),
+            certificates: blocks.iter().map(|der| to_pem(der)).collect(),
         }
     }
 }
 
-impl NodeReads {
+impl PodClusterRefs {
     /// Collects the references of a pod; `None` if it has none.
     pub fn of(pod: &Pod) -> Option<Self> {
         let spec = pod.spec.as_ref()?;
-        let class = spec.runtime_class_name.clone();
+        let runtime_class = spec.runtime_class_name.clone();
         let volumes = spec.volumes.iter().flatten();
-        let projected = volumes.filter_map(|volume| volume.projected.as_ref()?.sources.as_ref());
-        let bundle = |source: &VolumeProjection| source.cluster_trust_bundle.clone();
-        let bundles: Vec<_> = projected.flatten().filter_map(bundle).collect();
-        (class.is_some() || !bundles.is_empty()).then_some(Self { class, bundles })
+        let projected_sources =
+            volumes.filter_map(|volume| volume.projected.as_ref()?.sources.as_ref());
+        let bundle_source = |source: &VolumeProjection| source.cluster_trust_bundle.clone();
+        let bundles: Vec<_> = projected_sources
+            .flatten()
+            .filter_map(bundle_source)
+            .collect();
+        (runtime_class.is_some() || !bundles.is_empty()).then_some(Self {
+            runtime_class,
+            bundles,
+        })
     }
 
     /// The number of volume sources for which bundles are searched.
@@ -92,9 +100,9 @@ impl NodeReads {
     }
 }
 
-impl NodeObjects {
+impl ClusterScopedObjects {
     /// Creates the collection from ClusterTrustBundles and RuntimeClasses in their API JSON form.
-    pub fn new(bundles: Vec<Value>, classes: Vec<Value>) -> Self {
+    pub fn new(bundles: Vec<Value>, runtime_classes: Vec<Value>) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let bundle = |object: &Value| (text(&object["metadata"]["name"]), Bundle::of(object));
         let handler =
@@ -102,7 +110,7 @@ impl NodeObjects {
         Self {
             version: (0, 0),
             bundles: bundles.iter().map(bundle).collect(),
-            handlers: classes.iter().map(handler).collect(),
+            handlers: runtime_classes.iter().map(handler).collect(),
         }
     }
 
@@ -113,15 +121,15 @@ impl NodeObjects {
             kind.expect("the kind is in the registry").key_prefix(None)
         };
         let bundles = prefix("certificates.k8s.io", "clustertrustbundles");
-        let classes = prefix("node.k8s.io", "runtimeclasses");
-        let records = view.range(&bundles).chain(view.range(&classes));
+        let runtime_classes = prefix("node.k8s.io", "runtimeclasses");
+        let records = view.range(&bundles).chain(view.range(&runtime_classes));
         let version = records.fold((0, 0), |(count, newest), (_, record)| {
             (count + 1, newest.max(record.mod_revision))
         });
         if version == self.version {
             return false;
         }
-        let read = |prefix: &str| {
+        let read_objects = |prefix: &str| {
             let objects = view.range(prefix);
             let objects =
                 objects.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
@@ -129,30 +137,34 @@ impl NodeObjects {
         };
         *self = Self {
             version,
-            ..Self::new(read(&bundles), read(&classes))
+            ..Self::new(read_objects(&bundles), read_objects(&runtime_classes))
         };
         true
     }
 
-    /// The data for a pod, under the keys [`HANDLER`] and [`bundle_key`]. Objects that do not exist have no entry, and
-    /// neither have the sources beyond [`POD_BYTES_MAX`]. Also returns how many bytes were read and copied.
-    pub fn find(&self, reads: &NodeReads) -> (BTreeMap<String, ByteString>, usize) {
-        let (mut found, mut bytes_left) = (BTreeMap::new(), POD_BYTES_MAX);
-        if let Some(handler) = reads
-            .class
+    /// The data for a pod, under the keys [`HANDLER_KEY`] and [`bundle_key`]. There is no entry for an object that does
+    /// not exist. Once the lookup reaches [`LOOKUP_BYTES_MAX`], the remaining volume sources get no entry either. Also
+    /// returns how many bytes were read and copied.
+    pub fn find(&self, references: &PodClusterRefs) -> (BTreeMap<String, ByteString>, usize) {
+        let (mut found, mut bytes_left) = (BTreeMap::new(), LOOKUP_BYTES_MAX);
+        if let Some(handler) = references
+            .runtime_class
             .as_ref()
             .and_then(|name| self.handlers.get(name))
         {
-            found.insert(HANDLER.to_owned(), ByteString(handler.as_bytes().to_vec()));
+            found.insert(
+                HANDLER_KEY.to_owned(),
+                ByteString(handler.as_bytes().to_vec()),
+            );
         }
-        for source in &reads.bundles {
+        for source in &references.bundles {
             if let Entry::Vacant(entry) = found.entry(bundle_key(source))
                 && let Some(pem) = self.trusted_pem(source, &mut bytes_left)
             {
                 entry.insert(ByteString(pem.into_bytes()));
             }
         }
-        (found, POD_BYTES_MAX - bytes_left)
+        (found, LOOKUP_BYTES_MAX - bytes_left)
     }
 
     /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle
@@ -162,8 +174,8 @@ impl NodeObjects {
         source: &ClusterTrustBundleProjection,
         bytes_left: &mut usize,
     ) -> Option<String> {
-        let mut spend = |bytes: usize| {
-            *bytes_left = bytes_left.saturating_sub(ITEM_BYTES + bytes);
+        let mut spend_bytes = |bytes: usize| {
+            *bytes_left = bytes_left.saturating_sub(ITEM_OVERHEAD_BYTES + bytes);
             (*bytes_left > 0).then_some(())
         };
         let mut selected = Vec::new();
@@ -171,27 +183,28 @@ impl NodeObjects {
             selected.push(self.bundles.get(name)?);
         } else {
             let selector_bytes = bundle_key(source).len();
-            spend(selector_bytes)?;
+            spend_bytes(selector_bytes)?;
             // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
             let labels = Labels::of(source.label_selector.as_ref()?).ok()?;
             for bundle in self.bundles.values() {
-                let has_signer = bundle.signer.is_some() && bundle.signer == source.signer_name;
-                spend(if has_signer { selector_bytes } else { 0 })?;
-                if has_signer && labels.matches_json(&bundle.labels) {
+                let has_same_signer =
+                    bundle.signer.is_some() && bundle.signer == source.signer_name;
+                spend_bytes(if has_same_signer { selector_bytes } else { 0 })?;
+                if has_same_signer && labels.matches_json(&bundle.labels) {
                     selected.push(bundle);
                 }
             }
         }
         let mut certificates = BTreeSet::new();
         for certificate in selected.iter().flat_map(|bundle| &bundle.certificates) {
-            spend(certificate.len())?;
+            spend_bytes(certificate.len())?;
             certificates.insert(certificate.as_str());
         }
         (!selected.is_empty()).then(|| certificates.into_iter().collect())
     }
 }
 
-/// The key of a source's certificates in the result of [`NodeObjects::find`].
+/// The key of a source's certificates in the result of [`ClusterScopedObjects::find`].
 pub fn bundle_key(source: &ClusterTrustBundleProjection) -> String {
     let selector = serde_json::to_string(&source.label_selector);
     let part = |text: &Option<String>| text.clone().unwrap_or_default();
@@ -203,7 +216,8 @@ pub fn bundle_key(source: &ClusterTrustBundleProjection) -> String {
     )
 }
 
-fn pem(der: &[u8]) -> String {
+/// Encodes a certificate as PEM.
+fn to_pem(der: &[u8]) -> String {
     const LINE_LENGTH: usize = 64;
     let text = STANDARD.encode(der);
     let lines = text.as_bytes().chunks(LINE_LENGTH);
@@ -227,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_volume_source_selects_bundles_by_name_or_by_signer_and_labels() {
-        let objects = NodeObjects::new(
+        let objects = ClusterScopedObjects::new(
             vec![
                 bundle("one", "", "live", "AAAA"),
                 bundle("a:s:one", "a/s", "live", "BBBB"),
@@ -240,7 +254,7 @@ mod tests {
             let mut source = source;
             source["path"] = json!("p");
             let source = serde_json::from_value(source).unwrap();
-            let mut bytes_left = POD_BYTES_MAX;
+            let mut bytes_left = LOOKUP_BYTES_MAX;
             let text = objects.trusted_pem(&source, &mut bytes_left)?;
             let lines = text.lines().filter(|line| !line.starts_with('-'));
             Some(lines.collect::<String>())
@@ -262,17 +276,19 @@ mod tests {
 
     #[test]
     fn the_size_of_the_bundles_of_one_pod_is_limited() {
-        let large = bundle("a:s:one", "a/s", "live", &"AAAA".repeat(250_000));
+        let large_bundle = bundle("a:s:one", "a/s", "live", &"AAAA".repeat(250_000));
         let source = |number: usize| {
-            let absent = json!({"key": format!("k{number}"), "operator": "DoesNotExist"});
-            let source = json!({"signerName": "a/s", "labelSelector": {"matchExpressions": [absent]}, "path": "p"});
+            let requirement = json!({"key": format!("k{number}"), "operator": "DoesNotExist"});
+            let source = json!({"signerName": "a/s", "labelSelector": {"matchExpressions": [requirement]}, "path": "p"});
             serde_json::from_value(source).unwrap()
         };
-        let reads = NodeReads {
-            class: None,
+        let references = PodClusterRefs {
+            runtime_class: None,
             bundles: (0..10).map(source).collect(),
         };
-        let (found, bytes) = NodeObjects::new(vec![large], Vec::new()).find(&reads);
-        assert_eq!((found.len(), bytes), (4, POD_BYTES_MAX));
+        let (found, bytes) =
+            ClusterScopedObjects::new(vec![large_bundle], Vec::new()).find(&references);
+        // Each source copies 1 MB, so only four of the ten sources fit.
+        assert_eq!((found.len(), bytes), (4, LOOKUP_BYTES_MAX));
     }
 }

@@ -1,7 +1,7 @@
 //! The calls that a write makes to external servers: admission webhooks and conversion webhooks.
 //!
-//! Planning a write is a pure function, so the planner cannot call a server. Instead, the planner returns the requests
-//! that it needs to have sent ([`Question`]s). `actors/api/webhooks.rs` sends the questions. Then the write is planned
+//! Planning a write is a pure function, so the planner cannot call a server. Instead, the planner returns the HTTP
+//! requests that must be sent ([`Question`]s). `actors/api/webhooks.rs` sends the questions. Then the write is planned
 //! again with the responses ([`Answers`]).
 //!
 //! An answer is valid only for an identical question. If an object has changed meanwhile, the new plan has a different
@@ -35,7 +35,7 @@ pub struct Question {
     pub timeout_seconds: u32,
 }
 
-/// A server that answers by HTTPS: the `clientConfig` of a webhook.
+/// The HTTPS server of a webhook, as the webhook's `clientConfig` describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     /// The server's address.
@@ -48,9 +48,9 @@ pub struct Server {
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
-    /// At a URL that begins with `https://`.
+    /// A URL that begins with `https://`.
     Url(String),
-    /// Behind a Service of the cluster.
+    /// A Service of the cluster.
     Service {
         /// The Service's namespace.
         namespace: String,
@@ -65,7 +65,7 @@ pub enum Address {
 
 impl Server {
     /// Reads a `clientConfig`.
-    pub(crate) fn read(config: &Value) -> Self {
+    pub(crate) fn from_client_config(config: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let service = &config["service"];
         let port = service["port"].as_u64();
@@ -138,18 +138,18 @@ impl Answers {
         self.by_question.get(&question_id).cloned()
     }
 
-    /// Returns the id of a question, and the UID that the answer must contain. `server` is a name for the webhook, so
-    /// that the same body gets different ids for different webhooks.
-    pub(crate) fn identify(&self, server: &str, body: &Value) -> (u64, String) {
-        let id = self.id(server, body);
+    /// Returns the id of a question, and the UID that the answer must contain. `webhook_name` is part of the id, so the
+    /// same body gets different ids for different webhooks.
+    pub(crate) fn question_id_and_uid(&self, webhook_name: &str, body: &Value) -> (u64, String) {
+        let id = self.id(webhook_name, body);
         (id, uuid::Uuid::from_u64_pair(self.seed, id).to_string())
     }
 
-    fn id(&self, server: &str, body: &Value) -> u64 {
+    fn id(&self, webhook_name: &str, body: &Value) -> u64 {
         let mut hasher = DefaultHasher::new();
         hasher.write_u64(self.seed);
-        hasher.write(server.as_bytes());
-        hasher.write_u8(0);
+        hasher.write(webhook_name.as_bytes());
+        hasher.write_u8(0); // Separates the name from the body.
         hash(body, &mut hasher);
         hasher.finish()
     }
@@ -179,11 +179,12 @@ mod tests {
 
     #[test]
     fn a_client_config_gives_the_url_with_default_port_and_path() {
-        let server =
-            Server::read(&json!({"service": {"namespace": "a", "name": "b"}, "caBundle": "eA=="}));
+        let server = Server::from_client_config(
+            &json!({"service": {"namespace": "a", "name": "b"}, "caBundle": "eA=="}),
+        );
         assert_eq!(server.url(), "https://b.a.svc:443/");
         assert_eq!(server.ca_bundle, b"x");
-        let server = Server::read(&json!({"url": "https://c/d"}));
+        let server = Server::from_client_config(&json!({"url": "https://c/d"}));
         assert_eq!(server.url(), "https://c/d");
     }
 }

@@ -1,7 +1,7 @@
 //! [`MetricQuery`]: builds the requests for metrics that autoscalers need from other API servers, and parses the
 //! responses. The metrics change all the time, so they are never stored.
 //!
-//! The metrics come from the API groups `custom.metrics.k8s.io` and `external.metrics.k8s.io`. Programs such as
+//! The metrics come from the API groups `custom_api_path.metrics.k8s.io` and `external.metrics.k8s.io`. Programs such as
 //! prometheus-adapter and KEDA register these groups as APIServices.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub struct MetricQuery {
     pub namespace: String,
     /// The metric's name.
     pub metric: String,
-    /// A label selector for the series of the metric; "" selects all.
+    /// A label selector that chooses among the metric's time series; "" selects all series.
     pub selector: String,
     /// What the metric describes.
     pub subject: Subject,
@@ -56,7 +56,7 @@ pub struct Reading {
     pub millis: u64,
 }
 
-/// The maximum number of values in a response. The limit exists because the values are kept in memory.
+/// The maximum number of values in a response. The values are kept in memory, so their number must be limited.
 const READINGS_MAX: usize = 5_000;
 /// The values of a metric, or why they are unknown.
 pub type Readings = Result<Arc<[Reading]>, String>;
@@ -66,21 +66,21 @@ pub type OutsideMetrics = Arc<BTreeMap<MetricQuery, Readings>>;
 impl MetricQuery {
     /// Returns the server that provides the metric, and the URL path (with query string) at which to request the metric.
     pub fn server_and_path(&self, view: &View) -> Result<(Extension, String), String> {
-        let (api, versions): (_, &[&str]) = match self.subject {
+        let (api_type, versions): (_, &[&str]) = match self.subject {
             Subject::External => ("external", &["v1beta1"]),
             _ => ("custom", &["v1beta2", "v1beta1"]),
         };
-        let group = format!("{api}.metrics.k8s.io");
+        let group = format!("{api_type}.metrics.k8s.io");
         let mut servers = versions
             .iter()
-            .filter_map(|version| Extension::at(view, &format!("/apis/{group}/{version}")));
+            .filter_map(|version| Extension::for_path(view, &format!("/apis/{group}/{version}")));
         let server = servers
             .next()
-            .ok_or_else(|| format!("no {api} metrics API ({group}) registered"))?;
-        if let Some(complaint) = names::path_segment(&self.metric) {
-            return Err(format!("the metric's name {complaint}"));
+            .ok_or_else(|| format!("no {api_type} metrics API ({group}) registered"))?;
+        if let Some(problem) = names::path_segment(&self.metric) {
+            return Err(format!("the metric's name {problem}"));
         }
-        let parts: Vec<String> = match &self.subject {
+        let subject_segments: Vec<String> = match &self.subject {
             Subject::Pods(_) => vec!["pods".into(), "*".into()],
             Subject::Object { kind, .. } if kind == "Namespace" => vec!["metrics".into()],
             Subject::Object {
@@ -91,7 +91,7 @@ impl MetricQuery {
                 let subject_kind = AnyKind::of_type(view, api_version, kind);
                 let subject_kind =
                     subject_kind.ok_or_else(|| format!("there is no {kind} of {api_version}"))?;
-                vec![subject_kind.row().prefix(), name.clone()]
+                vec![subject_kind.row().qualified_plural(), name.clone()]
             }
             Subject::External => Vec::new(),
         };
@@ -104,7 +104,9 @@ impl MetricQuery {
                 "namespaces",
                 &self.namespace,
             ];
-            path.extend(path_prefix).extend(parts).push(&self.metric);
+            path.extend(path_prefix)
+                .extend(subject_segments)
+                .push(&self.metric);
         }
         let (label_selector, metric_selector) = match &self.subject {
             Subject::Pods(selector) => (selector.as_str(), self.selector.as_str()),
@@ -120,12 +122,12 @@ impl MetricQuery {
             }
         }
         let query = url.query().map(|query| format!("?{query}"));
-        let target = format!("{}{}", url.path(), query.unwrap_or_default());
-        Ok((server, target))
+        let path_and_query = format!("{}{}", url.path(), query.unwrap_or_default());
+        Ok((server, path_and_query))
     }
 
-    /// Reads the answer: a `MetricValueList` or an `ExternalMetricValueList`.
-    pub fn read(&self, response: &Value) -> Readings {
+    /// Parses the server's response, which is a `MetricValueList` or an `ExternalMetricValueList`.
+    pub fn parse_response(&self, response: &Value) -> Readings {
         let items = response["items"].as_array();
         let items = items.ok_or("the answer of the metrics API is not a list")?;
         if items.len() > READINGS_MAX {
@@ -177,15 +179,15 @@ mod tests {
     #[test]
     fn each_metric_has_its_server_and_path() {
         let mut world = World::new();
-        let locate = |world: &World, subject: Subject| {
+        let path_for = |world: &World, subject: Subject| {
             let found = query(subject).server_and_path(&world.view());
-            found.map(|(_, target)| target)
+            found.map(|(_, path_and_query)| path_and_query)
         };
-        let missing = locate(&world, Subject::External);
-        let why = "no external metrics API (external.metrics.k8s.io) registered";
-        assert_eq!(missing, Err(why.to_owned()));
-        for api in ["custom", "external"] {
-            let group = format!("{api}.metrics.k8s.io");
+        let unregistered_result = path_for(&world, Subject::External);
+        let expected_error = "no external metrics API (external.metrics.k8s.io) registered";
+        assert_eq!(unregistered_result, Err(expected_error.to_owned()));
+        for api_type in ["custom", "external"] {
+            let group = format!("{api_type}.metrics.k8s.io");
             let service = json!({"namespace": "default", "name": "adapter"});
             let spec = json!({"group": group, "version": "v1beta1", "service": service, "insecureSkipTLSVerify": true,
                 "groupPriorityMinimum": 1, "versionPriority": 1});
@@ -197,33 +199,33 @@ mod tests {
             kind: kind.to_owned(),
             name: "web".to_owned(),
         };
-        let custom = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/default";
-        let series = "metricLabelSelector=verb%3DGET";
+        let custom_api_path = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/default";
+        let series_query = "metricLabelSelector=verb%3DGET";
         for (subject, expected) in [
             (
                 Subject::Pods("app=web".to_owned()),
-                format!("{custom}/pods/*/requests?labelSelector=app%3Dweb&{series}"),
+                format!("{custom_api_path}/pods/*/requests?labelSelector=app%3Dweb&{series_query}"),
             ),
             (
                 object("apps/v1", "Deployment"),
-                format!("{custom}/deployments.apps/web/requests?{series}"),
+                format!("{custom_api_path}/deployments.apps/web/requests?{series_query}"),
             ),
             (
                 object("v1", "Service"),
-                format!("{custom}/services/web/requests?{series}"),
+                format!("{custom_api_path}/services/web/requests?{series_query}"),
             ),
             (
                 object("v1", "Namespace"),
-                format!("{custom}/metrics/requests?{series}"),
+                format!("{custom_api_path}/metrics/requests?{series_query}"),
             ),
             (
                 Subject::External,
                 "/apis/external.metrics.k8s.io/v1beta1/namespaces/default/requests?labelSelector=verb%3DGET".to_owned(),
             ),
         ] {
-            assert_eq!(locate(&world, subject), Ok(expected));
+            assert_eq!(path_for(&world, subject), Ok(expected));
         }
-        assert!(locate(&world, object("v1", "Frog")).is_err());
+        assert!(path_for(&world, object("v1", "Frog")).is_err());
     }
 
     #[test]
@@ -235,9 +237,9 @@ mod tests {
             object_name: name.to_owned(),
             millis,
         };
-        let pods = query(Subject::Pods(String::new()));
+        let pods_query = query(Subject::Pods(String::new()));
         assert_eq!(
-            pods.read(&list),
+            pods_query.parse_response(&list),
             Ok([reading("a", 1_500), reading("b", 2_000)].into())
         );
         let object = Subject::Object {
@@ -245,13 +247,13 @@ mod tests {
             kind: "Service".to_owned(),
             name: "web".to_owned(),
         };
-        query(object).read(&list).unwrap_err();
-        for bad in [
+        query(object).parse_response(&list).unwrap_err();
+        for invalid_response in [
             json!({}),
             json!({"items": []}),
             json!({"items": [{"value": "x"}]}),
         ] {
-            pods.read(&bad).unwrap_err();
+            pods_query.parse_response(&invalid_response).unwrap_err();
         }
     }
 }

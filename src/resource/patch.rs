@@ -43,7 +43,7 @@ pub enum PatchError {
     /// The patch needs more work than one request may use.
     #[error("{0}")]
     TooLarge(String),
-    /// This kind does not support the patch format.
+    /// The object's kind does not support the patch format.
     #[error(
         "the body of the request was in an unknown format - accepted media types include: {accepted}"
     )]
@@ -75,14 +75,14 @@ pub fn apply(
     patch_type: PatchType,
     patch: &Value,
 ) -> Result<Value, PatchError> {
-    let patched = apply_unlimited(ty, current, patch_type, patch)?;
+    let patched = apply_without_size_limits(ty, current, patch_type, patch)?;
     document::check(&patched).map_err(|exceeded| PatchError::TooLarge(exceeded.to_string()))?;
     Ok(patched)
 }
 
-/// Like [`apply`], for patches that this program made itself. The result may exceed the limits for a client's document,
-/// for example when a status is added to a pod that already has the maximum number of fields.
-pub(super) fn apply_unlimited(
+/// Like [`apply`], but for patches that Kagero's own components made. The result may exceed the limits for a client's
+/// document, for example when a status is added to a pod that already has the maximum number of fields.
+pub(super) fn apply_without_size_limits(
     ty: Option<&Type>,
     current: &Value,
     patch_type: PatchType,
@@ -119,10 +119,10 @@ mod tests {
     use crate::resource::schema;
 
     #[test]
-    fn kinds_without_a_type_reject_strategic_merge() {
+    fn kinds_without_a_built_in_schema_reject_strategic_merge_patches() {
         let object = json!({"spec": {"a": 1}});
-        let refused = apply(None, &object, PatchType::StrategicMerge, &object).unwrap_err();
-        assert_eq!(refused.code(), 415);
+        let error = apply(None, &object, PatchType::StrategicMerge, &object).unwrap_err();
+        assert_eq!(error.code(), 415);
         assert_eq!(
             apply(None, &object, PatchType::Merge, &json!({"spec": {"a": 2}})).unwrap()["spec"]["a"],
             2
@@ -132,9 +132,9 @@ mod tests {
     #[test]
     fn a_patch_whose_result_is_not_an_object_is_refused() {
         let patch = json!([{"op": "replace", "path": "", "value": 1}]);
-        let pod = schema::root("v1", "Pod");
+        let pod_type = schema::root("v1", "Pod");
         assert_eq!(
-            apply(pod, &json!({}), PatchType::Json, &patch)
+            apply(pod_type, &json!({}), PatchType::Json, &patch)
                 .unwrap_err()
                 .code(),
             422

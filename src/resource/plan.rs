@@ -18,11 +18,12 @@ use super::kinds::registry::{AnyKind, Row};
 use super::outside::Question;
 use super::rbac::{self, Authorizer, MASTERS, User};
 use super::request::{
-    Annotations, PatchType, Plan, PlannedReply, Reply, Request, Splice, Stamp, Status, Verb,
+    Annotations, PatchType, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status,
+    Verb,
 };
 use super::schema::json::min_encoded_bytes;
 use super::validate::{self, Causes};
-use super::webhook::conditions::Steps;
+use super::webhook::conditions::StepBudget;
 use super::webhook::notes::Notes;
 use crate::store::{Compare, Operation, Revision, Transaction, View};
 
@@ -64,17 +65,17 @@ pub use account::{ROOT_CA, TOKENS_ANNOTATION};
 pub use admission::charged_namespace;
 pub use allocation::{SERVICE_RANGE, first_service_address};
 pub use definitions::CLEANUP_FINALIZER;
-pub use delete::{FOREGROUND, ORPHAN};
+pub use delete::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
 pub use subresources::scale_of;
 pub use webhooks::may_need_webhooks;
 
 /// The result of [`work_bytes`] for expensive requests, such as deleting a collection of thousands of objects.
-pub const COLLECTION_WORK_BYTES: usize = 1 << 20;
-/// This many list insertions or removals in a JSON patch double the time that planning the patch takes.
+pub const EXPENSIVE_WORK_BYTES: usize = 1 << 20;
+/// This many list insertions or removals in a JSON patch take as long as planning the rest of the request.
 const SHIFTS_PER_PLAN: usize = 16;
 /// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
 /// expect.
-const OBJECT_BYTES_MAX: usize = 3 << 19;
+const OBJECT_BYTES_MAX: usize = 1_536 * 1024;
 /// Extra bytes that the control plane may add to an object. Without this reserve, the status of a large object could
 /// never be stored. The largest status takes 900 KB: a pod with the most containers and the longest image names.
 const STATUS_RESERVE_BYTES: usize = 1 << 20;
@@ -82,10 +83,10 @@ const STATUS_RESERVE_BYTES: usize = 1 << 20;
 /// Plans a write against a view.
 ///
 /// # Errors
-/// As Kubernetes would answer: 400 for invalid requests, 404, 405, 409 for names in use and outdated revisions, 413 for
-/// too much in one request, 415 for server-side apply in another version than the stored one, 422 for validation errors.
-pub fn plan(view: &View, request: &Request, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
-    plan_again(view, request, stamp, view.revision())
+/// The same as in Kubernetes: 400 (invalid request), 404, 405, 409 (name in use, or outdated revision), 413 (request
+/// too large), 415 (server-side apply in another version than the stored one), 422 (validation error).
+pub fn plan(view: &View, request: &Request, inputs: &mut PlanInputs<'_>) -> Result<Plan, Status> {
+    plan_again(view, request, inputs, view.revision())
 }
 
 /// Plans a write again because another write changed an object in between. `first_revision` is the revision of the first plan.
@@ -98,10 +99,10 @@ pub fn plan(view: &View, request: &Request, stamp: &mut Stamp<'_>) -> Result<Pla
 pub fn plan_again(
     view: &View,
     request: &Request,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
     first_revision: Revision,
 ) -> Result<Plan, Status> {
-    let (plan, questions) = plan_with_questions(view, request, stamp, first_revision);
+    let (plan, questions) = plan_with_questions(view, request, inputs, first_revision);
     if questions.is_empty() {
         return plan;
     }
@@ -116,9 +117,9 @@ pub fn plan_again(
 pub fn questions(
     view: &View,
     request: &Request,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<Vec<Question>, Status> {
-    let (plan, questions) = plan_with_questions(view, request, stamp, view.revision());
+    let (plan, questions) = plan_with_questions(view, request, inputs, view.revision());
     if questions.is_empty() {
         plan?;
     }
@@ -128,7 +129,7 @@ pub fn questions(
 fn plan_with_questions(
     view: &View,
     request: &Request,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
     first_revision: Revision,
 ) -> (Result<Plan, Status>, Vec<Question>) {
     let questions = RefCell::default();
@@ -136,14 +137,14 @@ fn plan_with_questions(
         // Use the same time and random numbers in each attempt, so that the stored answers still match the questions.
         Some(answers) => {
             let mut entropy = StdRng::seed_from_u64(answers.seed);
-            let mut stamp = Stamp {
+            let mut inputs = PlanInputs {
                 now: answers.now,
                 entropy: &mut entropy,
-                pod_security: stamp.pod_security,
+                pod_security: inputs.pod_security,
             };
-            plan_once(view, request, &mut stamp, first_revision, &questions)
+            plan_once(view, request, &mut inputs, first_revision, &questions)
         }
-        None => plan_once(view, request, stamp, first_revision, &questions),
+        None => plan_once(view, request, inputs, first_revision, &questions),
     };
     (plan, questions.into_inner())
 }
@@ -151,7 +152,7 @@ fn plan_with_questions(
 fn plan_once(
     view: &View,
     request: &Request,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
     first_revision: Revision,
     questions: &RefCell<Vec<Question>>,
 ) -> Result<Plan, Status> {
@@ -166,20 +167,20 @@ fn plan_once(
         first_revision,
         questions,
         needs_webhook_call: Cell::new(false),
-        copies: webhooks::Copies::default(),
-        steps: Steps::for_objects(match &request.verb {
+        webhook_copies: webhooks::CopiedBytes::default(),
+        cel_budget: StepBudget::for_objects(match &request.verb {
             // Deleting a collection gets ten times the evaluation budget of one object, however many objects it has.
             Verb::DeleteCollection { .. } => 10,
             _ => 1,
         }),
         warnings: RefCell::default(),
-        notes: RefCell::default(),
+        audit_notes: RefCell::default(),
         authorizer: OnceCell::new(),
         namespace_object: OnceCell::new(),
     };
     ctx.check_verb_and_scope()?;
-    let planned = plan_verb(&ctx, stamp);
-    let annotations = ctx.notes.take().finish();
+    let planned = plan_verb(&ctx, inputs);
+    let annotations = ctx.audit_notes.take().finish();
     let mut plan = match planned {
         Ok(plan) => plan,
         Err(status) => {
@@ -201,19 +202,19 @@ fn plan_once(
     Ok(plan)
 }
 
-fn plan_verb(ctx: &Context<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+fn plan_verb(ctx: &Context<'_>, inputs: &mut PlanInputs<'_>) -> Result<Plan, Status> {
     let request = ctx.request;
     match (&request.verb, request.subresource.as_deref()) {
-        (Verb::Create(body), None) => create::plan(ctx, body, stamp),
-        (Verb::Update(body), None) => update::plan(ctx, body, stamp),
-        (Verb::Patch(patch_type, body), None) => patch::plan(ctx, *patch_type, body, stamp),
-        (Verb::Delete(deletion), None) => delete::plan(ctx, deletion, stamp.now),
-        (Verb::DeleteCollection { .. }, None) => delete::plan_collection(ctx, stamp.now),
+        (Verb::Create(body), None) => create::plan(ctx, body, inputs),
+        (Verb::Update(body), None) => update::plan(ctx, body, inputs),
+        (Verb::Patch(patch_type, body), None) => patch::plan(ctx, *patch_type, body, inputs),
+        (Verb::Delete(deletion), None) => delete::plan(ctx, deletion, inputs.now),
+        (Verb::DeleteCollection { .. }, None) => delete::plan_collection(ctx, inputs.now),
         (Verb::Connect(options), _) => {
             webhooks::admit_connect(ctx, options)?;
-            Ok(ctx.finish(Vec::new(), reply(200, Bytes::new(), None), None, true))
+            Ok(ctx.build_plan(Vec::new(), reply(200, Bytes::new(), None), None, true))
         }
-        (_, Some(name)) => subresources::plan(ctx, name, stamp),
+        (_, Some(name)) => subresources::plan(ctx, name, inputs),
     }
 }
 
@@ -222,12 +223,12 @@ fn plan_verb(ctx: &Context<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
 pub fn work_bytes(view: &View, request: &Request) -> usize {
     let body_bytes = match &request.verb {
         // A few bytes of patch can copy an object many times.
-        Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => COLLECTION_WORK_BYTES,
+        Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => EXPENSIVE_WORK_BYTES,
         // An eviction reads all PodDisruptionBudgets of its namespace.
-        _ if request.subresource.as_deref() == Some("eviction") => COLLECTION_WORK_BYTES,
+        _ if request.subresource.as_deref() == Some("eviction") => EXPENSIVE_WORK_BYTES,
         Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => min_encoded_bytes(body),
         Verb::Delete(_) | Verb::Connect(_) => 0,
-        Verb::DeleteCollection { .. } => COLLECTION_WORK_BYTES,
+        Verb::DeleteCollection { .. } => EXPENSIVE_WORK_BYTES,
     };
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
@@ -240,7 +241,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
             .as_ref()
             .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.row()));
     // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
-    let is_long = is_custom
+    let is_expensive = is_custom
         || needs_cel_evaluation
         // The object is copied for each webhook, and each answer may be large.
         || request.options.heard.is_some()
@@ -256,8 +257,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let is_checked_by_planner = [rbac::GROUP, "certificates.k8s.io"].contains(&&*resource.group)
         || resource.plural == "services";
     let reads_roles = !request.groups.is_empty() && (may_create || is_checked_by_planner);
-    if is_long || reads_roles {
-        return COLLECTION_WORK_BYTES;
+    if is_expensive || reads_roles {
+        return EXPENSIVE_WORK_BYTES;
     }
     let bytes = body_bytes + stored_bytes.unwrap_or(0) + related::work_bytes(view, request);
     bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
@@ -272,14 +273,14 @@ fn count_shifts(verb: &Verb) -> usize {
         let segment = operation["path"]
             .as_str()
             .and_then(|path| path.rsplit('/').next());
-        let in_list = segment.is_some_and(|segment| {
+        let is_in_list = segment.is_some_and(|segment| {
             // `-` is the position after the last element, and `-1` is the last element.
             segment != "-"
                 && segment
                     .bytes()
                     .all(|byte| byte == b'-' || byte.is_ascii_digit())
         });
-        in_list && matches!(operation["op"].as_str(), Some("add" | "remove"))
+        is_in_list && matches!(operation["op"].as_str(), Some("add" | "remove"))
     };
     patch
         .as_array()
@@ -297,10 +298,10 @@ fn has_copy_or_move(patch: &Value) -> bool {
 impl PlannedReply {
     /// The reply after the transaction has committed. If nothing was written, `committed` is the view's revision.
     pub fn finish(self, committed: Revision) -> Reply {
-        let body = match self.splice {
+        let body = match self.revision_source {
             None => self.object,
-            Some(Splice::Committed) => codec::with_revision(&self.object, committed),
-            Some(Splice::Known(revision)) => codec::with_revision(&self.object, revision),
+            Some(ReplyRevision::Committed) => codec::with_revision(&self.object, committed),
+            Some(ReplyRevision::Known(revision)) => codec::with_revision(&self.object, revision),
         };
         Reply {
             code: self.code,
@@ -323,13 +324,13 @@ struct Context<'a> {
     questions: &'a RefCell<Vec<Question>>,
     /// Whether a webhook must be called, but the request has no `options.heard` to hold the webhook's answer.
     needs_webhook_call: Cell<bool>,
-    copies: webhooks::Copies,
+    webhook_copies: webhooks::CopiedBytes,
     /// The remaining evaluation budget for policies and match conditions.
-    steps: Steps,
+    cel_budget: StepBudget,
     /// The webhooks' warnings for the client.
     warnings: RefCell<Vec<String>>,
     /// The webhooks' annotations for the audit log.
-    notes: RefCell<Notes>,
+    audit_notes: RefCell<Notes>,
     /// See [`Context::authorizer`].
     authorizer: OnceCell<Authorizer<'a>>,
     /// See [`Context::namespace_object`].
@@ -351,15 +352,15 @@ fn add_changes(
 }
 
 /// An object as it was read from the store.
-struct Stored {
+struct StoredObject {
     key: String,
     /// The object, without its resourceVersion.
     object: Value,
     revision: Revision,
 }
 
-impl Stored {
-    fn compare(&self) -> Compare {
+impl StoredObject {
+    fn unchanged_guard(&self) -> Compare {
         Compare {
             key: self.key.clone(),
             mod_revision: self.revision,
@@ -372,13 +373,16 @@ impl<'a> Context<'a> {
     fn authorizer(&self) -> &Authorizer<'a> {
         self.authorizer.get_or_init(|| {
             let superuser = || User::new(&self.request.user, &[MASTERS]);
-            Authorizer::new(self.view, self.limited_user().unwrap_or_else(superuser))
+            Authorizer::new(
+                self.view,
+                self.unprivileged_user().unwrap_or_else(superuser),
+            )
         })
     }
 
     /// The user who sent the request, or `None` if that user may do everything. Administrators may do everything, and
     /// so may Kagero's own components, which are recognized by having no groups.
-    fn limited_user(&self) -> Option<User> {
+    fn unprivileged_user(&self) -> Option<User> {
         let user = User {
             name: self.request.user.clone(),
             groups: self.request.groups.clone(),
@@ -393,9 +397,10 @@ impl<'a> Context<'a> {
         let verbs = match &request.subresource {
             None => self.kind.verbs,
             Some(name) => {
-                let sub = self.kind.subresource(name);
+                let subresource = self.kind.subresource(name);
                 let (group, plural) = (self.kind.group, self.kind.plural);
-                sub.ok_or_else(|| Status::not_served(group, plural, Some(name)))?
+                subresource
+                    .ok_or_else(|| Status::not_served(group, plural, Some(name)))?
                     .verbs
             }
         };
@@ -433,7 +438,7 @@ impl<'a> Context<'a> {
         name.ok_or_else(|| Status::bad_request("name must be provided"))
     }
 
-    fn load(&self) -> Result<Stored, Status> {
+    fn load_stored(&self) -> Result<StoredObject, Status> {
         let name = self.name()?;
         let key = self.kind.key(self.namespace(), name);
         let record = self.view.get(&key);
@@ -442,21 +447,28 @@ impl<'a> Context<'a> {
         if let Some(resource) = self.kind.rules.custom {
             object = conversion::to_request_version(self, resource, object)?;
         }
-        Ok(Stored {
+        Ok(StoredObject {
             object,
             revision: record.mod_revision,
             key,
         })
     }
 
-    /// A plan that replaces `stored` with `object`, or writes nothing if they are equal.
-    fn put(&self, stored: Stored, object: &Value, is_conditional: bool) -> Result<Plan, Status> {
+    /// A plan that replaces `stored` with `object`, or writes nothing if they are equal. `is_conditional` means that
+    /// the client requires the current version of the object, so a conflict is not retried.
+    fn plan_put(
+        &self,
+        stored: StoredObject,
+        object: &Value,
+        is_conditional: bool,
+    ) -> Result<Plan, Status> {
         let value = codec::encode(object);
-        check_size(value.len(), self.bytes_max(&stored))?;
+        check_size(value.len(), self.object_bytes_max(&stored))?;
         let revision = stored.revision;
         let before = self.view.get(&stored.key);
         let (is_changed, stored_value) = match self.kind.rules.custom {
-            // Even if the client changed nothing, the stored bytes may change: by a new storage version or a new default.
+            // Even if the client changed nothing, the stored bytes may change, because of a new storage version or
+            // default.
             Some(_) => {
                 let value = conversion::encode_for_store(self, object, &value)?;
                 (before.is_none_or(|before| before.value != value), value)
@@ -464,21 +476,21 @@ impl<'a> Context<'a> {
             None => (*object != stored.object, value.clone()),
         };
         let transaction = Transaction {
-            compare: vec![stored.compare()],
+            compare: vec![stored.unchanged_guard()],
             operations: vec![Operation::Put {
                 key: stored.key,
                 value: stored_value,
             }],
         };
-        let reply = reply(200, value, Some(Splice::Committed));
+        let reply = reply(200, value, Some(ReplyRevision::Committed));
         let transactions = is_changed.then_some(transaction).into_iter().collect();
-        Ok(self.finish(transactions, reply, Some(revision), !is_conditional))
+        Ok(self.build_plan(transactions, reply, Some(revision), !is_conditional))
     }
 
     /// Adds the object's validation errors to `causes`. `before` is the stored object, if there is one.
     fn check_object(&self, object: &Value, before: Option<&Value>, causes: &mut Causes) {
         let rules = &self.kind.rules;
-        validate::metadata(object, rules.name, causes);
+        validate::check_metadata(object, rules.name_format, causes);
         match rules.custom {
             Some(resource) => {
                 validate::check_metadata_lengths(object, causes);
@@ -494,7 +506,7 @@ impl<'a> Context<'a> {
 
     /// The maximum size of an object that replaces `stored`, in bytes. If `stored` is already above the limit for
     /// clients, a client may still shrink it. A client may also delete it, although that adds a deletion timestamp.
-    fn bytes_max(&self, stored: &Stored) -> usize {
+    fn object_bytes_max(&self, stored: &StoredObject) -> usize {
         let is_delete = matches!(
             self.request.verb,
             Verb::Delete(_) | Verb::DeleteCollection { .. }
@@ -512,32 +524,37 @@ impl<'a> Context<'a> {
     }
 
     /// A plan that removes `stored`.
-    fn remove(&self, stored: Stored, mut reply: PlannedReply, is_conditional: bool) -> Plan {
+    fn plan_remove(
+        &self,
+        stored: StoredObject,
+        mut reply: PlannedReply,
+        is_conditional: bool,
+    ) -> Plan {
         let revision = stored.revision;
         let mut operations: Vec<_> = allocation::release(self.kind, &stored.object).collect();
-        let compare = vec![stored.compare()];
+        let compare = vec![stored.unchanged_guard()];
         operations.push(Operation::Delete { key: stored.key });
         let transaction = Transaction {
             compare,
             operations,
         };
         reply.warnings.clear();
-        self.finish(vec![transaction], reply, Some(revision), !is_conditional)
+        self.build_plan(vec![transaction], reply, Some(revision), !is_conditional)
     }
 
-    /// Builds the plan. A dry run gets no transactions. If nothing is written, the reply has the revision `current`.
-    fn finish(
+    /// Builds the plan. A dry run gets no transactions. If nothing is written, the reply has `current_revision`.
+    fn build_plan(
         &self,
         mut transactions: Vec<Transaction>,
         mut reply: PlannedReply,
-        current: Option<Revision>,
+        current_revision: Option<Revision>,
         retry_on_conflict: bool,
     ) -> Plan {
         if self.request.options.dry_run {
             transactions.clear();
         }
-        if transactions.is_empty() && reply.splice == Some(Splice::Committed) {
-            reply.splice = current.map(Splice::Known);
+        if transactions.is_empty() && reply.revision_source == Some(ReplyRevision::Committed) {
+            reply.revision_source = current_revision.map(ReplyRevision::Known);
         }
         Plan {
             transactions,
@@ -564,20 +581,20 @@ fn parse(value: &[u8]) -> Result<Value, Status> {
         .map_err(|error| Status::internal(format!("a stored object cannot be read: {error}")))
 }
 
-fn check_size(bytes: usize, bytes_max: usize) -> Result<(), Status> {
-    if bytes > bytes_max {
+fn check_size(bytes: usize, object_bytes_max: usize) -> Result<(), Status> {
+    if bytes > object_bytes_max {
         return Err(Status::too_large(format!(
-            "the object would take at least {bytes} bytes; the limit is {bytes_max}"
+            "the object would take at least {bytes} bytes; the limit is {object_bytes_max}"
         )));
     }
     Ok(())
 }
 
-fn reply(code: u16, object: Bytes, splice: Option<Splice>) -> PlannedReply {
+fn reply(code: u16, object: Bytes, revision_source: Option<ReplyRevision>) -> PlannedReply {
     PlannedReply {
         code,
         object,
-        splice,
+        revision_source,
         warnings: Vec::new(),
         annotations: Annotations::new(),
     }

@@ -40,10 +40,10 @@ pub struct Source {
     pub user_annotations: BTreeMap<String, String>,
 }
 
-/// The pieces of data that a node keeps for a source.
+/// The pieces of data that a node keeps for each [`Source`].
 #[derive(Clone, Copy, Debug)]
 pub enum Part {
-    /// The key in PEM.
+    /// The private key in PEM.
     Key,
     /// The certificates in PEM.
     Chain,
@@ -60,7 +60,7 @@ pub enum Verdict {
     Issued {
         /// The certificate chain in PEM. The pod's certificate comes first.
         chain: String,
-        /// `beginRefreshAt`, in seconds since 1970.
+        /// When the node should start to renew the certificate (`beginRefreshAt`), in seconds since 1970.
         refresh_at: i64,
     },
     /// There will be no certificate for this request. The text says why.
@@ -71,14 +71,15 @@ impl Source {
     /// An ID that distinguishes this source from the pod's other sources. Equal sources have the same ID, and share a
     /// private key and a certificate.
     pub fn id(&self) -> u64 {
-        fnv::hash(fnv::OFFSET, self.to_json().as_bytes())
+        fnv::hash(fnv::INITIAL_STATE, self.to_json().as_bytes())
     }
 
     fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a source can always be serialised as JSON")
     }
 
-    /// The map key under which the node stores `part`. The same map holds the pod's ServiceAccount tokens.
+    /// The map key under which the node stores `part` of this source. The node uses one map for these parts and for the
+    /// pod's ServiceAccount tokens.
     pub fn key(&self, part: Part) -> String {
         format!("/certificate {:x} {part:?}", self.id())
     }
@@ -99,22 +100,23 @@ impl Source {
     pub fn request_name(&self, pod: &Value) -> String {
         let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
         let hash = fnv::hash(self.id(), text("uid").as_bytes());
-        names::extend(text("name"), &format!("-{hash:016x}"))
+        names::with_suffix(text("name"), &format!("-{hash:016x}"))
     }
 
-    /// Builds the PodCertificateRequest from the stored Pod, ServiceAccount and Node. `stub` is the PKCS #10 request in
-    /// DER.
-    pub fn request(&self, pod: &Value, account: &Value, node: &Value, stub: &[u8]) -> Value {
-        let [pod_meta, account, node] = [pod, account, node].map(|object| &object["metadata"]);
+    /// Builds the PodCertificateRequest from the stored Pod, ServiceAccount and Node. `stub_csr` is a PKCS #10 signing
+    /// request in DER, which gives the signer the pod's public key.
+    pub fn request(&self, pod: &Value, account: &Value, node: &Value, stub_csr: &[u8]) -> Value {
+        let [pod_meta, account_meta, node_meta] =
+            [pod, account, node].map(|object| &object["metadata"]);
         let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": pod_meta["name"], "uid": pod_meta["uid"]});
         let mut spec = json!({
             "signerName": self.signer_name,
             "podName": pod_meta["name"], "podUID": pod_meta["uid"],
-            "serviceAccountName": account["name"], "serviceAccountUID": account["uid"],
-            "nodeName": node["name"], "nodeUID": node["uid"],
+            "serviceAccountName": account_meta["name"], "serviceAccountUID": account_meta["uid"],
+            "nodeName": node_meta["name"], "nodeUID": node_meta["uid"],
             "maxExpirationSeconds": self.max_expiration_seconds,
             "unverifiedUserAnnotations": self.user_annotations,
-            "stubPKCS10Request": k8s_openapi::ByteString(stub.to_vec()),
+            "stubPKCS10Request": k8s_openapi::ByteString(stub_csr.to_vec()),
         });
         if self.max_expiration_seconds.is_none() {
             remove(&mut spec, "maxExpirationSeconds");
@@ -135,17 +137,18 @@ impl Verdict {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
         let final_condition = conditions.find(|condition| {
-            let kind = condition["type"].as_str();
-            condition["status"] == "True" && matches!(kind, Some("Issued" | "Denied" | "Failed"))
+            let condition_type = condition["type"].as_str();
+            condition["status"] == "True"
+                && matches!(condition_type, Some("Issued" | "Denied" | "Failed"))
         });
         let Some(final_condition) = final_condition else {
             return Self::Pending;
         };
         if final_condition["type"] != "Issued" {
-            let [kind, reason, message] =
+            let [condition_type, reason, message] =
                 ["type", "reason", "message"].map(|key| text(&final_condition[key]));
             return Self::Refused(format!(
-                "PodCertificateRequest {name}: {kind} ({reason}): {message}"
+                "PodCertificateRequest {name}: {condition_type} ({reason}): {message}"
             ));
         }
         let refresh_at = text(&status["beginRefreshAt"]).parse::<Timestamp>().ok();
@@ -162,7 +165,7 @@ impl Verdict {
 }
 
 /// The first certificate of a chain, in DER.
-pub fn leaf(chain: &str) -> Option<Vec<u8>> {
+pub fn leaf_certificate(chain: &str) -> Option<Vec<u8>> {
     pem_blocks(chain, "CERTIFICATE").ok()?.into_iter().next()
 }
 
@@ -172,15 +175,14 @@ mod tests {
 
     #[test]
     fn the_status_gives_the_outcome_of_a_request() {
-        let verdict = |kind: &str, mut status: Value| {
-            status["conditions"] =
-                json!([{"type": kind, "status": "True", "reason": "Policy", "message": "no"}]);
+        let verdict = |condition_type: &str, mut status: Value| {
+            status["conditions"] = json!([{"type": condition_type, "status": "True", "reason": "Policy", "message": "no"}]);
             Verdict::of(&json!({"metadata": {"name": "r"}, "status": status}))
         };
         assert_eq!(verdict("Seen", json!({})), Verdict::Pending);
-        for kind in ["Denied", "Failed"] {
-            let why = format!("PodCertificateRequest \"r\": {kind} (Policy): no");
-            assert_eq!(verdict(kind, json!({})), Verdict::Refused(why));
+        for condition_type in ["Denied", "Failed"] {
+            let why = format!("PodCertificateRequest \"r\": {condition_type} (Policy): no");
+            assert_eq!(verdict(condition_type, json!({})), Verdict::Refused(why));
         }
         assert!(matches!(verdict("Issued", json!({})), Verdict::Refused(_)));
         let status = json!({"certificateChain": "c", "beginRefreshAt": "1970-01-01T00:01:00Z"});

@@ -34,13 +34,13 @@ pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The store key of the ConfigMap that lists revoked credentials, one name per line in its entries `users`, `tokens`
 /// and `nodes`.
-pub const REVOKED: &str = "configmaps/kube-system/kagero-revoked";
+pub const REVOKED_KEY: &str = "configmaps/kube-system/kagero-revoked";
 /// The group of users whose credentials are derived from the cluster's secret. The group is bound to `cluster-admin`,
 /// but its members may do everything even without that binding. They need access before any binding exists, and after
 /// all bindings were deleted.
 pub const ADMINS: &str = "kagero:admins";
 /// The prefix of each ServiceAccount's user name: `system:serviceaccount:<namespace>:<name>`.
-pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
+pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 /// The identity of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +69,10 @@ impl User {
     pub fn service_account(namespace: &str, name: &str) -> Self {
         let namespace_group = format!("system:serviceaccounts:{namespace}");
         let groups = ["system:serviceaccounts", &namespace_group, AUTHENTICATED];
-        Self::new(&format!("{SERVICE_ACCOUNT}{namespace}:{name}"), &groups)
+        Self::new(
+            &format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
+            &groups,
+        )
     }
 
     /// Whether the user may do everything.
@@ -166,10 +169,10 @@ fn contains_or_wildcard(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == "*" || item == wanted)
 }
 
-/// Whether `path` matches the pattern `rule`. The pattern may end with the wildcard `*`.
-fn path_matches(rule: &str, path: &str) -> bool {
-    let prefix = rule.strip_suffix('*');
-    rule == path || prefix.is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
+/// Whether `path` matches `pattern`, which may end with the wildcard `*`.
+fn path_matches(pattern: &str, path: &str) -> bool {
+    let prefix = pattern.strip_suffix('*');
+    pattern == path || prefix.is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
 }
 
 impl Rule {
@@ -208,7 +211,7 @@ impl Rule {
             return false;
         }
         match access.target {
-            Target::Path(path) => self.urls.iter().any(|rule| path_matches(rule, path)),
+            Target::Path(path) => self.urls.iter().any(|url| path_matches(url, path)),
             Target::Resource {
                 group,
                 resource,
@@ -216,9 +219,9 @@ impl Rule {
                 name,
                 ..
             } => {
-                let matches_resource = |rule: &String| match rule.split_once('/') {
-                    _ if rule == "*" => true,
-                    None => subresource.is_empty() && rule == resource,
+                let matches_resource = |pattern: &String| match pattern.split_once('/') {
+                    _ if pattern == "*" => true,
+                    None => subresource.is_empty() && pattern == resource,
                     Some((_, "")) => false,
                     Some((rule_resource, rule_subresource)) => {
                         rule_subresource == subresource
@@ -262,8 +265,8 @@ pub struct RoleRef {
 impl RoleRef {
     /// The key of the role. `namespace` is the namespace of the binding.
     fn key(&self, namespace: &str) -> ObjectKey {
-        let is_local = self.kind == "Role";
-        ObjectKey::new(if is_local { namespace } else { "" }, &*self.name)
+        let is_namespaced = self.kind == "Role";
+        ObjectKey::new(if is_namespaced { namespace } else { "" }, &*self.name)
     }
 }
 
@@ -293,7 +296,8 @@ pub struct Policy {
     bindings: BTreeMap<ObjectKey, Binding>,
     users: BTreeMap<String, BTreeSet<ObjectKey>>,
     groups: BTreeMap<String, BTreeSet<ObjectKey>>,
-    revoked: BTreeSet<String>,
+    /// The users whose certificates are revoked.
+    revoked_users: BTreeSet<String>,
 }
 
 /// A rule that applies to a user, and where it comes from.
@@ -312,11 +316,15 @@ impl Policy {
     pub fn of(view: &View) -> Self {
         let mut policy = Self::in_namespace(view, "");
         policy.load(view, ["rolebindings", "roles"], "");
-        policy.update(REVOKED, view.get(REVOKED).map(|record| &*record.value));
+        policy.update(
+            REVOKED_KEY,
+            view.get(REVOKED_KEY).map(|record| &*record.value),
+        );
         policy
     }
 
-    /// Builds a policy that can only check accesses in one namespace, and cluster-wide accesses. It has no revocations.
+    /// Builds a policy that can only check accesses in one namespace, and cluster-wide accesses. The policy does not
+    /// know which users are revoked.
     pub fn in_namespace(view: &View, namespace: &str) -> Self {
         let mut policy = Self::default();
         policy.load(view, ["clusterrolebindings", "clusterroles"], "");
@@ -328,10 +336,10 @@ impl Policy {
         self.load(view, ["rolebindings", "roles"], &format!("{namespace}/"));
     }
 
-    /// Reads the objects of these kinds whose `<namespace>/<name>` begins with `start`.
-    fn load(&mut self, view: &View, kinds: [&str; 2], start: &str) {
+    /// Reads the objects of these kinds whose `<namespace>/<name>` begins with `name_prefix`.
+    fn load(&mut self, view: &View, kinds: [&str; 2], name_prefix: &str) {
         for kind in kinds {
-            let prefix = format!("{kind}.{GROUP}/{start}");
+            let prefix = format!("{kind}.{GROUP}/{name_prefix}");
             for (key, record) in view.range(&prefix) {
                 self.update(key, Some(&record.value));
             }
@@ -341,8 +349,8 @@ impl Policy {
     /// Updates the policy after the object with this store key has changed. `value` is `None` if the object was
     /// deleted. Objects that do not affect authorization are ignored. An object that cannot be parsed grants nothing.
     pub fn update(&mut self, key: &str, value: Option<&[u8]>) {
-        if key == REVOKED {
-            self.revoked = Revoked::read(value).users;
+        if key == REVOKED_KEY {
+            self.revoked_users = Revoked::read(value).users;
             return;
         }
         let Some((prefix, key)) = split_key(key) else {
@@ -365,9 +373,9 @@ impl Policy {
     }
 
     fn set_binding(&mut self, key: ObjectKey, binding: Option<StoredBinding>) {
-        if let Some(before) = self.bindings.remove(&key) {
-            unindex(&mut self.users, &before.users, &key);
-            unindex(&mut self.groups, &before.groups, &key);
+        if let Some(old_binding) = self.bindings.remove(&key) {
+            remove_from_index(&mut self.users, &old_binding.users, &key);
+            remove_from_index(&mut self.groups, &old_binding.groups, &key);
         }
         let Some(StoredBinding { role_ref, subjects }) = binding else {
             return;
@@ -381,7 +389,10 @@ impl Policy {
                     // A ServiceAccount without a namespace is in the binding's namespace.
                     let namespace = Some(&subject.namespace).filter(|name| !name.is_empty());
                     let namespace = namespace.unwrap_or(&key.namespace);
-                    users.push(format!("{SERVICE_ACCOUNT}{namespace}:{}", subject.name));
+                    users.push(format!(
+                        "{SERVICE_ACCOUNT_PREFIX}{namespace}:{}",
+                        subject.name
+                    ));
                 }
                 _ => {}
             }
@@ -400,13 +411,13 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
-    /// The sets of bindings that name a user or one of the user's groups. A review may repeat a group thousands of
-    /// times, so each group counts once.
+    /// The sets of bindings that name a user or one of the user's groups. A SubjectAccessReview may list the same group
+    /// thousands of times, so each group is looked up only once.
     fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BTreeSet<ObjectKey>> {
         let mut seen = BTreeSet::new();
         let groups = user.groups.iter().filter(move |group| seen.insert(*group));
-        let of_groups = groups.filter_map(move |group| self.groups.get(group));
-        self.users.get(&user.name).into_iter().chain(of_groups)
+        let group_bindings = groups.filter_map(move |group| self.groups.get(group));
+        self.users.get(&user.name).into_iter().chain(group_bindings)
     }
 
     /// A user's ClusterRoleBindings, and the user's RoleBindings in one namespace. A key may be repeated.
@@ -415,11 +426,11 @@ impl Policy {
         user: &'a User,
         namespace: &'a str,
     ) -> impl Iterator<Item = &'a ObjectKey> {
-        let start = ObjectKey::new(namespace, "");
+        let namespace_start = ObjectKey::new(namespace, "");
         self.binding_sets(user).flat_map(move |keys| {
             let cluster_wide = keys.iter().take_while(|key| key.namespace.is_empty());
-            let local = keys.range::<ObjectKey, _>(&start..);
-            cluster_wide.chain(local.take_while(move |key| key.namespace == namespace))
+            let in_this_namespace = keys.range::<ObjectKey, _>(&namespace_start..);
+            cluster_wide.chain(in_this_namespace.take_while(move |key| key.namespace == namespace))
         })
     }
 
@@ -449,7 +460,7 @@ impl Policy {
 
     /// The rule that allows this access for a user, if there is one. Unlike [`Self::allows`], this function makes no
     /// exception for members of [`MASTERS`].
-    pub fn grant<'a>(&'a self, user: &'a User, access: &Access<'a>) -> Option<Grant<'a>> {
+    pub fn find_grant<'a>(&'a self, user: &'a User, access: &Access<'a>) -> Option<Grant<'a>> {
         let mut grants = self.grants(user, access.namespace());
         // Only ClusterRoleBindings can grant a path: a path has no namespace, so RoleBindings do not apply to it.
         grants.find(|grant| grant.rule.allows(access))
@@ -457,16 +468,16 @@ impl Policy {
 
     /// Whether a user may do something.
     pub fn allows(&self, user: &User, access: &Access<'_>) -> bool {
-        user.is_master() || self.grant(user, access).is_some()
+        user.is_master() || self.find_grant(user, access).is_some()
     }
 
-    /// Like [`Self::allows`], for a check that is repeated. `binding` keeps the binding that allowed the access. If it
-    /// still does, no other role is read.
-    pub fn allows_again(
+    /// Like [`Self::allows`], for a check that is repeated. `last_binding` remembers the binding that allowed the
+    /// access last time. If that binding still allows the access, no other role is read.
+    pub fn allows_cached(
         &self,
         user: &User,
         access: &Access<'_>,
-        binding: &mut Option<ObjectKey>,
+        last_binding: &mut Option<ObjectKey>,
     ) -> bool {
         let still_allows = |key: &ObjectKey| {
             let rules = self
@@ -477,16 +488,18 @@ impl Policy {
                 && self.binding_sets(user).any(|keys| keys.contains(key))
                 && rules.into_iter().flatten().any(|rule| rule.allows(access))
         };
-        if user.is_master() || binding.as_ref().is_some_and(still_allows) {
+        if user.is_master() || last_binding.as_ref().is_some_and(still_allows) {
             return true;
         }
-        *binding = self.grant(user, access).map(|grant| grant.binding.clone());
-        binding.is_some()
+        *last_binding = self
+            .find_grant(user, access)
+            .map(|grant| grant.binding.clone());
+        last_binding.is_some()
     }
 
     /// Whether a user's certificates are revoked.
     pub fn is_revoked(&self, user: &str) -> bool {
-        self.revoked.contains(user)
+        self.revoked_users.contains(user)
     }
 
     /// The rules of a role; `None` if it does not exist.
@@ -495,7 +508,11 @@ impl Policy {
     }
 }
 
-fn unindex(index: &mut BTreeMap<String, BTreeSet<ObjectKey>>, names: &[String], key: &ObjectKey) {
+fn remove_from_index(
+    index: &mut BTreeMap<String, BTreeSet<ObjectKey>>,
+    names: &[String],
+    key: &ObjectKey,
+) {
     for name in names {
         if let Some(keys) = index.get_mut(name) {
             keys.remove(key);
@@ -509,7 +526,7 @@ fn unindex(index: &mut BTreeMap<String, BTreeSet<ObjectKey>>, names: &[String], 
 impl Grant<'_> {
     /// The reason why an access is allowed, worded as in Kubernetes.
     pub fn reason(&self) -> String {
-        let scope = |key: &ObjectKey| {
+        let kind_prefix = |key: &ObjectKey| {
             if key.namespace.is_empty() {
                 "Cluster"
             } else {
@@ -523,10 +540,10 @@ impl Grant<'_> {
         };
         format!(
             "RBAC: allowed by {}RoleBinding \"{}{slash}{}\" of {}Role {:?}",
-            scope(self.binding),
+            kind_prefix(self.binding),
             self.binding.name,
             self.binding.namespace,
-            scope(self.role),
+            kind_prefix(self.role),
             self.role.name,
         )
     }

@@ -1,4 +1,5 @@
-//! Write requests to the API, from clients as well as from controllers, the scheduler and the dispatcher.
+//! Write requests to the API, from clients as well as from controllers, the scheduler and the dispatcher (the leader's
+//! component that talks to the nodes).
 //!
 //! The module `plan` takes a [`Request`] and a view of the store, and returns a [`Plan`]: the transactions to commit,
 //! and the reply to send afterwards. Read requests are not defined here, because they need no planning.
@@ -20,7 +21,7 @@ use crate::resource::admission::pod_security::Level as PodSecurity;
 use crate::resource::outside::Answers;
 use crate::store::{Revision, Transaction};
 
-/// A resource as in its URL: `apps/v1/deployments`; the core group is "".
+/// Identifies a resource by the parts of its URL, such as `apps/v1/deployments`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ResourceName {
     /// API group, "" for core.
@@ -57,26 +58,26 @@ pub struct Request {
     pub verb: Verb,
     /// Query options.
     pub options: Options,
-    /// The user who sent it (for managedFields and events), e.g. `system:kagero:deployment-controller`.
+    /// The user who sent the request (for managedFields and events), e.g. `system:kagero:deployment-controller`.
     pub user: String,
     /// The user's groups. Every external client has at least one group. Kagero's own components have no groups, and are
-    /// allowed to grant any permission.
+    /// exempt from the checks against privilege escalation.
     pub groups: Vec<String>,
 }
 
 /// The prefix of the user names of Kagero's own components. External clients never get a name with this prefix.
-pub const OWN_USERS: &str = "system:kagero:";
-/// The user that writes the objects from the operator's manifests. Only this user may choose UIDs. If the whole cluster
-/// state is lost, a ServiceAccount is then recreated with the same UID, so its tokens are valid again.
-pub const MANIFESTS: &str = "system:kagero:manifests";
-/// The user name with which this API authenticates to the servers behind APIServices. No client can get a certificate
-/// for this user name.
-pub const FRONT_PROXY: &str = "system:kagero:front-proxy";
+pub const INTERNAL_USER_PREFIX: &str = "system:kagero:";
+/// The user that writes the objects from the administrator's manifest files. Only this user may choose UIDs. So if the
+/// whole cluster state is lost, a ServiceAccount can be recreated with the same UID, and its tokens are valid again.
+pub const MANIFESTS_USER: &str = "system:kagero:manifests";
+/// The user name with which Kagero's API server authenticates to the servers behind APIServices. No client can get a
+/// certificate for this user name.
+pub const FRONT_PROXY_USER: &str = "system:kagero:front-proxy";
 
 impl Request {
     /// Whether one of Kagero's own components sent the request: the dispatcher, the scheduler or a controller.
     pub fn is_internal(&self) -> bool {
-        self.user.starts_with(OWN_USERS)
+        self.user.starts_with(INTERNAL_USER_PREFIX)
     }
 }
 
@@ -144,9 +145,9 @@ pub struct Options {
     pub dry_run: bool,
     /// `fieldValidation`: `Strict`, `Warn` or `Ignore` ("" is Warn, as in Kubernetes).
     pub field_validation: String,
-    /// `fieldManager`.
+    /// `fieldManager`: the name under which the written fields are recorded in `metadata.managedFields`.
     pub field_manager: String,
-    /// `force` (server-side apply).
+    /// `force`: whether a server-side apply takes over fields that other managers own.
     pub force: bool,
     /// The webhook responses that have been received for this request so far. If this is `None`, a client's write that
     /// needs a webhook is refused, and a write of Kagero's own components skips webhooks and admission policies.
@@ -156,12 +157,12 @@ pub struct Options {
 
 /// The inputs of planning that come from the environment: the time, random numbers and the node's settings. They are
 /// passed as arguments so that planning is deterministic.
-pub struct Stamp<'a> {
-    /// Wall clock.
+pub struct PlanInputs<'a> {
+    /// The current wall-clock time.
     pub now: jiff::Timestamp,
     /// Random numbers for UIDs and generated names.
     pub entropy: &'a mut dyn RngCore,
-    /// The PodSecurity level of namespaces that have no label for it.
+    /// The PodSecurity level for namespaces that do not set a level with a label.
     pub pod_security: PodSecurity,
 }
 
@@ -186,7 +187,7 @@ pub struct PlannedReply {
     /// The object as stored (encoded with `codec::encode`, without resourceVersion), or a complete body.
     pub object: Bytes,
     /// Which resourceVersion to insert into `object`; `None` if `object` is the complete body.
-    pub splice: Option<Splice>,
+    pub revision_source: Option<ReplyRevision>,
     /// Texts for `Warning: 299` headers.
     pub warnings: Vec<String>,
     /// The annotations that policies and webhooks add to the audit log.
@@ -198,7 +199,7 @@ pub type Annotations = BTreeMap<String, String>;
 
 /// The resourceVersion to insert into an encoded object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Splice {
+pub enum ReplyRevision {
     /// The revision of the commit.
     Committed,
     /// The given revision. Used when nothing was written.

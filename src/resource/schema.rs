@@ -51,7 +51,7 @@ pub fn roots() -> &'static [Root] {
     &SCHEMA.roots
 }
 
-/// The table's text. Its hash identifies the version of the API.
+/// The text of the table. Its hash changes whenever the served types change.
 pub fn text() -> &'static str {
     TABLE
 }
@@ -67,6 +67,7 @@ pub struct Root {
     pub kind: &'static str,
     /// Its type.
     pub id: TypeId,
+    /// The value of `apiVersion`: `v1` or `apps/v1`.
     group_version: &'static str,
 }
 
@@ -82,7 +83,7 @@ impl Root {
 pub struct Type {
     /// Full name without the leading `io.k8s.`, e.g. `api.apps.v1.DeploymentSpec`.
     pub name: &'static str,
-    /// Whether server-side apply treats it as a single value.
+    /// Whether server-side apply treats an object of this type as a single value.
     pub atomic: bool,
     /// Sorted by name.
     fields: Box<[Field]>,
@@ -115,13 +116,13 @@ pub struct Field {
     pub name: &'static str,
     /// The type of its value.
     pub shape: Shape,
-    /// Its protobuf tag; 0 if it is not in the message (`apiVersion`, `kind`).
+    /// Its protobuf tag; 0 if the protobuf message does not have this field (`apiVersion`, `kind`).
     pub tag: u16,
     /// The protobuf tag of the embedded message that contains this field; 0 if the field is directly in the type's own
     /// message. If there are two levels of embedding, the value is `256 * tag of the outer message + tag of the inner
     /// message`.
     pub outer_tag: u16,
-    /// Whether it may be absent, and what a zero value then means.
+    /// Whether the field may be absent, and whether a zero value means the same as absent.
     pub presence: Presence,
     /// How a strategic merge patch merges the list.
     pub merge: Merge,
@@ -134,11 +135,12 @@ pub struct Field {
 /// Whether a field may be absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// It may be absent; a zero value (0, false, "", {}) means the same as absent.
+    /// The field may be absent. A zero value (0, false, "", {}) means the same as absent.
     Optional,
-    /// It may be absent, which is not the same as a zero value. Kubernetes' Go types use a pointer for this.
+    /// The field may be absent, and a zero value is not the same as absent. Kubernetes' Go types use a pointer for
+    /// this.
     Pointer,
-    /// It is required.
+    /// The field is required.
     Required,
 }
 
@@ -149,7 +151,7 @@ pub enum Merge {
     Replace,
     /// The list is a set of scalars. The scalars in the patch are added to the set.
     Scalars,
-    /// A list of objects, identified by the named field.
+    /// The list has objects, which are merged by key. The string is the name of the key field.
     Objects(&'static str),
 }
 
@@ -239,9 +241,9 @@ pub enum Leaf {
     IntOrString,
     /// Bytes, base64 in JSON.
     Bytes,
-    /// Any object; JSON inside protobuf (`RawExtension`).
+    /// Any object (`RawExtension`). Even in protobuf, it is encoded as JSON.
     Raw,
-    /// A set of field paths; JSON inside protobuf (`FieldsV1`).
+    /// A set of field paths (`FieldsV1`). Even in protobuf, it is encoded as JSON.
     Fields,
     /// An object with known fields.
     Object(TypeId),
@@ -273,7 +275,7 @@ impl Schema {
             text.lines()
                 .filter(|line| !line.is_empty() && !line.starts_with('#'))
         };
-        let names: Vec<&str> = lines()
+        let type_names: Vec<&str> = lines()
             .filter(|line| !line.starts_with(' '))
             .filter_map(|line| line.split(' ').next())
             .collect();
@@ -281,7 +283,7 @@ impl Schema {
         for line in lines() {
             if let Some(field) = line.strip_prefix(' ') {
                 let fields: &mut Vec<Field> = field_lists.last_mut().ok_or(line)?;
-                fields.push(parse_field(field, &names).ok_or(line)?);
+                fields.push(parse_field(field, &type_names).ok_or(line)?);
             } else {
                 type_lines.push(line);
                 field_lists.push(Vec::new());
@@ -297,6 +299,8 @@ impl Schema {
     }
 }
 
+/// Parses a type's line: its name, then the flag `atomic` or `<group>/<version>/<kind>` words. Adds each kind to
+/// `roots`.
 fn parse_type(
     type_line: &'static str,
     id: TypeId,
@@ -328,14 +332,16 @@ fn parse_type(
     })
 }
 
-fn parse_field(line: &'static str, names: &[&str]) -> Option<Field> {
+/// Parses a field's line: its name, its shape, its protobuf tag, and flags. The tag of a field in embedded messages is
+/// written `outer/tag` or `outermost/outer/tag`, and `-` means no tag.
+fn parse_field(line: &'static str, type_names: &[&str]) -> Option<Field> {
     let mut words = line.split(' ');
     let (name, shape, tag) = (words.next()?, words.next()?, words.next()?);
     let (outer, tag) = tag.rsplit_once('/').unwrap_or(("-", tag));
     let (outermost, outer) = outer.split_once('/').unwrap_or(("-", outer));
     let mut field = Field {
         name,
-        shape: parse_shape(shape, names)?,
+        shape: parse_shape(shape, type_names)?,
         tag: parse_tag(tag)?,
         outer_tag: (parse_tag(outermost)? << 8) + parse_tag(outer)?,
         presence: Presence::Optional,
@@ -366,20 +372,20 @@ fn parse_tag(word: &str) -> Option<u16> {
     word.parse().ok()
 }
 
-fn parse_shape(word: &str, names: &[&str]) -> Option<Shape> {
+fn parse_shape(word: &str, type_names: &[&str]) -> Option<Shape> {
     if let Some(inner) = word.strip_prefix("{}[]") {
-        return parse_leaf(inner, names).map(Shape::MapOfLists);
+        return parse_leaf(inner, type_names).map(Shape::MapOfLists);
     }
     if let Some(inner) = word.strip_prefix("{}") {
-        return parse_leaf(inner, names).map(Shape::Map);
+        return parse_leaf(inner, type_names).map(Shape::Map);
     }
     if let Some(inner) = word.strip_prefix("[]") {
-        return parse_leaf(inner, names).map(Shape::List);
+        return parse_leaf(inner, type_names).map(Shape::List);
     }
-    parse_leaf(word, names).map(Shape::One)
+    parse_leaf(word, type_names).map(Shape::One)
 }
 
-fn parse_leaf(word: &str, names: &[&str]) -> Option<Leaf> {
+fn parse_leaf(word: &str, type_names: &[&str]) -> Option<Leaf> {
     Some(match word {
         "string" => Leaf::String,
         "bool" => Leaf::Bool,
@@ -394,7 +400,7 @@ fn parse_leaf(word: &str, names: &[&str]) -> Option<Leaf> {
         "raw" => Leaf::Raw,
         "fields" => Leaf::Fields,
         name => {
-            let index = names.binary_search(&name).ok()?;
+            let index = type_names.binary_search(&name).ok()?;
             Leaf::Object(TypeId(u16::try_from(index).ok()?))
         }
     })

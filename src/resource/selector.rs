@@ -25,14 +25,14 @@ impl Selector {
     ///
     /// # Errors
     /// 400 for a syntax error, or for a field that this kind does not support in selectors.
-    pub fn parse(kind: &Row<'_>, label: &str, field: &str) -> Result<Self, Status> {
-        let labels = Labels::parse(label).map_err(|why| {
+    pub fn parse(kind: &Row<'_>, label_text: &str, field_text: &str) -> Result<Self, Status> {
+        let labels = Labels::parse(label_text).map_err(|why| {
             let message = format!("labelSelector: unable to parse requirement: {why}");
             Status::bad_request(message)
         })?;
-        let fields = parse_fields(kind, field).map_err(|why| {
+        let fields = parse_fields(kind, field_text).map_err(|why| {
             let resource = format!("{}/{}, Resource={}", kind.group, kind.version, kind.plural);
-            let (label, field) = (truncated(label), truncated(field));
+            let (label, field) = (truncated(label_text), truncated(field_text));
             Status::bad_request(format!(
                 "Unable to find {resource:?} that match label selector {label:?}, field selector {field:?}: {why}"
             ))
@@ -46,18 +46,18 @@ impl Selector {
     }
 
     /// The number of values in its requirements.
-    pub fn values(&self) -> usize {
-        self.labels.values() + self.fields.len()
+    pub fn value_count(&self) -> usize {
+        self.labels.value_count() + self.fields.len()
     }
 
     /// Whether an object is selected.
     pub fn matches(&self, object: &Value) -> bool {
         self.labels.matches_json(&object["metadata"]["labels"])
-            && self.fields.iter().all(|field| field.holds(object))
+            && self.fields.iter().all(|field| field.is_met_by(object))
     }
 }
 
-/// Requirements on labels. All of them must be met.
+/// A parsed label selector: a list of requirements on labels, which must all be met.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Labels(Vec<Requirement>);
 
@@ -83,17 +83,20 @@ enum Operator {
 }
 
 impl Labels {
-    /// Parses `a=b,c!=d,e in (f,g),h notin (i),j,!k,l>1`.
+    /// Parses a selector from a query, such as `a=b,c!=d,e in (f,g),h notin (i),j,!k,l>1`.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let mut scanner = Scanner { rest: text.trim() };
         let mut requirements = Vec::new();
         while !scanner.rest.is_empty() {
-            push(&mut requirements, scanner.requirement()?.validated()?)?;
+            push_limited(&mut requirements, scanner.requirement()?.validated()?)?;
             match scanner.next() {
                 Some(",") if !scanner.rest.is_empty() => {}
                 None => break,
                 Some(other) => {
-                    return Err(unexpected(other, "',' and another requirement, or the end"));
+                    return Err(unexpected_token(
+                        other,
+                        "',' and another requirement, or the end",
+                    ));
                 }
             }
         }
@@ -103,8 +106,8 @@ impl Labels {
     /// Parses an object's `LabelSelector`. An empty one matches everything.
     pub fn of(selector: &LabelSelector) -> Result<Self, SelectorError> {
         let expressions = selector.match_expressions.iter().flatten();
-        let values = expressions.map(|expression| expression.values.as_ref().map_or(0, Vec::len));
-        if values.sum::<usize>() > SELECTOR_VALUES_MAX {
+        let counts = expressions.map(|expression| expression.values.as_ref().map_or(0, Vec::len));
+        if counts.sum::<usize>() > SELECTOR_VALUES_MAX {
             return Err(SelectorError(format!(
                 "Too many: the selector of an object may have at most {SELECTOR_VALUES_MAX} values"
             )));
@@ -115,7 +118,7 @@ impl Labels {
                 key: key.clone(),
                 operator: Operator::In(BTreeSet::from([value.clone()])),
             };
-            push(&mut requirements, requirement.validated()?)?;
+            push_limited(&mut requirements, requirement.validated()?)?;
         }
         for expression in selector.match_expressions.iter().flatten() {
             let values = expression.values.iter().flatten();
@@ -144,7 +147,7 @@ impl Labels {
                 }
             };
             let key = expression.key.clone();
-            push(
+            push_limited(
                 &mut requirements,
                 Requirement { key, operator }.validated()?,
             )?;
@@ -153,7 +156,7 @@ impl Labels {
     }
 
     /// Parses an object's selector given as JSON (`spec.selector`).
-    pub fn of_json(selector: &Value) -> Result<Self, SelectorError> {
+    pub fn from_json(selector: &Value) -> Result<Self, SelectorError> {
         let selector: LabelSelector = serde_json::from_value(selector.clone())
             .map_err(|error| SelectorError(truncated(&error.to_string())))?;
         Self::of(&selector)
@@ -164,12 +167,12 @@ impl Labels {
         self.0.is_empty()
     }
 
-    fn values(&self) -> usize {
-        let values = |requirement: &Requirement| match &requirement.operator {
+    fn value_count(&self) -> usize {
+        let count = |requirement: &Requirement| match &requirement.operator {
             Operator::In(values) | Operator::NotIn(values) => values.len(),
             _ => 1,
         };
-        self.0.iter().map(values).sum()
+        self.0.iter().map(count).sum()
     }
 
     /// Whether there is a requirement on this label.
@@ -179,33 +182,34 @@ impl Labels {
 
     /// Whether it matches these labels.
     pub fn matches(&self, labels: Option<&BTreeMap<String, String>>) -> bool {
-        let get = |key: &str| {
+        let label_value = |key: &str| {
             labels
                 .and_then(|labels| labels.get(key))
                 .map(String::as_str)
         };
         self.0
             .iter()
-            .all(|requirement| requirement.holds(get(&requirement.key)))
+            .all(|requirement| requirement.is_met_by(label_value(&requirement.key)))
     }
 
     /// Whether it matches `metadata.labels`.
     pub fn matches_json(&self, labels: &Value) -> bool {
         self.0
             .iter()
-            .all(|requirement| requirement.holds(labels[&requirement.key].as_str()))
+            .all(|requirement| requirement.is_met_by(labels[&requirement.key].as_str()))
     }
 }
 
-/// Whether the selector of a stored object matches these labels. The selector is not converted to [`Labels`], because a
-/// caller may check thousands of selectors. [`Labels::of`] already validated the selector when the object was written.
+/// Whether the selector of a stored object matches these labels. A caller may check thousands of selectors, so this
+/// function saves the time to convert the selector to [`Labels`]. [`Labels::of`] already validated the selector when
+/// the object was written.
 pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
-    let get = |key: &str| labels.and_then(|labels| labels.get(key));
+    let label_value = |key: &str| labels.and_then(|labels| labels.get(key));
     let mut match_labels = selector.match_labels.iter().flatten();
     let mut expressions = selector.match_expressions.iter().flatten();
-    match_labels.all(|(key, value)| get(key) == Some(value))
+    match_labels.all(|(key, value)| label_value(key) == Some(value))
         && expressions.all(|expression| {
-            let value = get(&expression.key);
+            let value = label_value(&expression.key);
             let mut values = expression.values.iter().flatten();
             match expression.operator.as_str() {
                 "In" => value.is_some_and(|value| values.any(|v| v == value)),
@@ -218,7 +222,7 @@ pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String
 }
 
 /// Adds a label or field requirement. Fails if the selector already has the maximum number of requirements.
-fn push<T>(requirements: &mut Vec<T>, requirement: T) -> Result<(), SelectorError> {
+fn push_limited<T>(requirements: &mut Vec<T>, requirement: T) -> Result<(), SelectorError> {
     if requirements.len() == SELECTOR_REQUIREMENTS_MAX {
         return Err(SelectorError(format!(
             "Too many: a selector may have at most {SELECTOR_REQUIREMENTS_MAX} requirements"
@@ -228,8 +232,8 @@ fn push<T>(requirements: &mut Vec<T>, requirement: T) -> Result<(), SelectorErro
     Ok(())
 }
 
-/// An object's `LabelSelector` (JSON) in the form used in queries: `app=web,tier in (a,b),!gone`.
-pub fn text(selector: &Value) -> String {
+/// Formats an object's `LabelSelector` (JSON) as the text that queries use: `app=web,tier in (a,b),!gone`.
+pub fn selector_text(selector: &Value) -> String {
     let labels = selector["matchLabels"].as_object();
     let match_labels = labels.into_iter().flatten();
     let mut parts: Vec<String> = match_labels
@@ -252,7 +256,7 @@ pub fn text(selector: &Value) -> String {
 }
 
 impl Requirement {
-    fn holds(&self, value: Option<&str>) -> bool {
+    fn is_met_by(&self, value: Option<&str>) -> bool {
         let number = || value.and_then(|value| value.parse::<i64>().ok());
         match &self.operator {
             Operator::In(values) => value.is_some_and(|value| values.contains(value)),
@@ -285,12 +289,12 @@ impl Requirement {
     }
 }
 
-/// Splits a label selector into words and operators.
+/// Splits a label selector into words and [`SYMBOLS`].
 struct Scanner<'a> {
     rest: &'a str,
 }
 
-const OPERATORS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
+const SYMBOLS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
 
 impl<'a> Scanner<'a> {
     fn next(&mut self) -> Option<&'a str> {
@@ -298,7 +302,7 @@ impl<'a> Scanner<'a> {
         if text.is_empty() {
             return None;
         }
-        let symbol = OPERATORS.iter().find(|symbol| text.starts_with(**symbol));
+        let symbol = SYMBOLS.iter().find(|symbol| text.starts_with(**symbol));
         let end = match symbol {
             Some(symbol) => symbol.len(),
             None => text
@@ -316,12 +320,12 @@ impl<'a> Scanner<'a> {
 
     fn word(&mut self) -> Result<&'a str, SelectorError> {
         match self.next() {
-            Some(token) if !is_operator(token) => Ok(token),
-            other => Err(unexpected(other.unwrap_or_default(), "identifier")),
+            Some(token) if !is_symbol(token) => Ok(token),
+            other => Err(unexpected_token(other.unwrap_or_default(), "identifier")),
         }
     }
 
-    /// A value. It may be empty before a comma, a parenthesis or the end.
+    /// Reads a label value. The value is empty if a comma, a closing parenthesis or the end of the text follows.
     fn value(&mut self) -> Result<String, SelectorError> {
         match self.peek() {
             None | Some("," | ")") => Ok(String::new()),
@@ -348,7 +352,7 @@ impl<'a> Scanner<'a> {
                     "notin" => Operator::NotIn(self.values()?),
                     ">" => Operator::GreaterThan(self.number()?),
                     "<" => Operator::LessThan(self.number()?),
-                    other => return Err(unexpected(other, "in, notin, =, ==, !=, >, <")),
+                    other => return Err(unexpected_token(other, "in, notin, =, ==, !=, >, <")),
                 }
             }
         };
@@ -357,7 +361,7 @@ impl<'a> Scanner<'a> {
 
     fn values(&mut self) -> Result<BTreeSet<String>, SelectorError> {
         if self.peek() != Some("(") {
-            return Err(unexpected(self.peek().unwrap_or_default(), "'('"));
+            return Err(unexpected_token(self.peek().unwrap_or_default(), "'('"));
         }
         self.next();
         let mut values = BTreeSet::from([self.value()?]);
@@ -367,60 +371,63 @@ impl<'a> Scanner<'a> {
                     values.insert(self.value()?);
                 }
                 Some(")") => return Ok(values),
-                other => return Err(unexpected(other.unwrap_or_default(), "',' or ')'")),
+                other => return Err(unexpected_token(other.unwrap_or_default(), "',' or ')'")),
             }
         }
     }
 
     fn number(&mut self) -> Result<i64, SelectorError> {
         let word = self.word()?;
-        word.parse().map_err(|_| unexpected(word, "an integer"))
+        word.parse()
+            .map_err(|_| unexpected_token(word, "an integer"))
     }
 }
 
-fn is_operator(token: &str) -> bool {
-    OPERATORS.contains(&token)
+fn is_symbol(token: &str) -> bool {
+    SYMBOLS.contains(&token)
 }
 
-fn unexpected(found: &str, expected: &str) -> SelectorError {
+fn unexpected_token(found: &str, expected: &str) -> SelectorError {
     SelectorError(format!(
         "found '{}', expected: {expected}",
         truncated(found)
     ))
 }
 
+/// One part of a field selector, such as `spec.nodeName=a` or `status.phase!=Failed`.
 #[derive(Debug)]
 struct FieldRequirement {
     /// JSON pointers to the field. The first pointer that exists in the object is used.
     pointers: Vec<Cow<'static, str>>,
     /// The value to assume if the object does not have the field.
-    absent: &'static str,
+    value_if_absent: &'static str,
     value: String,
     should_equal: bool,
 }
 
-static METADATA: [SelectableField; 2] = [
+/// The fields that a field selector may use for every kind.
+static METADATA_FIELDS: [SelectableField; 2] = [
     SelectableField {
         label: "metadata.name",
         pointers: &["/metadata/name"],
-        absent: "",
+        value_if_absent: "",
     },
     SelectableField {
         label: "metadata.namespace",
         pointers: &["/metadata/namespace"],
-        absent: "",
+        value_if_absent: "",
     },
 ];
 
 impl FieldRequirement {
-    fn holds(&self, object: &Value) -> bool {
+    fn is_met_by(&self, object: &Value) -> bool {
         let found = self
             .pointers
             .iter()
             .find_map(|pointer| object.pointer(pointer));
         let is_same = match found {
             Some(Value::String(text)) => *text == self.value,
-            Some(Value::Null) | None => self.absent == self.value,
+            Some(Value::Null) | None => self.value_if_absent == self.value,
             Some(Value::Bool(flag)) => self.value.parse() == Ok(*flag),
             Some(Value::Number(number)) => self.value.parse().ok().as_ref() == Some(number),
             Some(_) => false,
@@ -430,10 +437,10 @@ impl FieldRequirement {
 }
 
 fn parse_fields(kind: &Row<'_>, text: &str) -> Result<Vec<FieldRequirement>, String> {
-    let parts = split_escaped(text);
+    let parts = split_at_unescaped_commas(text);
     let mut fields = Vec::new();
     for part in parts.iter().filter(|part| !part.is_empty()) {
-        push(&mut fields, parse_field(kind, part)?)
+        push_limited(&mut fields, parse_field(kind, part)?)
             .map_err(|why| format!("fieldSelector: {why}"))?;
     }
     Ok(fields)
@@ -450,43 +457,43 @@ fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
             part = truncated(part)
         ));
     };
-    let known = METADATA
+    let built_in_field = METADATA_FIELDS
         .iter()
-        .chain(kind.fields)
+        .chain(kind.selectable_fields)
         .find(|field| field.label == label.trim());
-    let custom = || {
+    let custom_field = || {
         let fields = &kind.rules.custom?.version().fields;
         fields.iter().find(|(name, _)| name == label.trim())
     };
-    let (pointers, absent) = match known {
+    let (pointers, value_if_absent) = match built_in_field {
         Some(field) => {
             let pointers = field.pointers.iter().map(|pointer| Cow::Borrowed(*pointer));
-            (pointers.collect(), field.absent)
+            (pointers.collect(), field.value_if_absent)
         }
-        None => match custom() {
+        None => match custom_field() {
             Some((_, pointer)) => (vec![Cow::Owned(pointer.clone())], ""),
             None => return Err(format!("field label not supported: {}", truncated(label))),
         },
     };
     Ok(FieldRequirement {
         pointers,
-        absent,
+        value_if_absent,
         value: unescape(value),
         should_equal,
     })
 }
 
 /// Splits at each comma that is not escaped with a backslash. The backslashes are not removed.
-fn split_escaped(text: &str) -> Vec<String> {
+fn split_at_unescaped_commas(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
-    let mut escaped = false;
+    let mut is_escaped = false;
     for c in text.chars() {
-        if c == ',' && !escaped {
+        if c == ',' && !is_escaped {
             parts.push(String::new());
         } else if let Some(part) = parts.last_mut() {
             part.push(c);
         }
-        escaped = c == '\\' && !escaped;
+        is_escaped = c == '\\' && !is_escaped;
     }
     parts
 }

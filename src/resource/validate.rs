@@ -1,6 +1,7 @@
 //! Validation errors ([`Causes`]), each with its field path, and the checks of metadata that all kinds share.
 //!
-//! Texts and order follow Kubernetes' `field.ErrorList`. The rules of each kind are in `validate/`.
+//! The messages and their order are the same as in Kubernetes' `field.ErrorList`. The rules of each kind are in
+//! `validate/`.
 
 mod address;
 pub(crate) mod admission;
@@ -54,8 +55,9 @@ pub struct Cause {
     pub field: String,
 }
 
-/// Maximum number of reported errors, as in strict decoding. An object of some megabytes can break a rule a hundred
-/// thousand times. To see further errors, a client can fix the reported errors and send the object again.
+/// Maximum number of reported errors; `schema/strict.rs` has the same limit. An object of some megabytes can break a
+/// rule a hundred thousand times. To see further errors, a client can fix the reported errors and send the object
+/// again.
 const CAUSES_MAX: usize = 100;
 
 /// The validation errors of an object, in the order in which they were found. Only the first [`CAUSES_MAX`] errors are
@@ -231,7 +233,7 @@ impl fmt::Display for Causes {
 const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 
 /// Validates the metadata of an object of any kind.
-pub(super) fn metadata(object: &Value, name_rule: names::Rule, causes: &mut Causes) {
+pub(super) fn check_metadata(object: &Value, name_rule: names::Rule, causes: &mut Causes) {
     let metadata = &object["metadata"];
     let name = metadata["name"].as_str().unwrap_or_default();
     if name.is_empty() {
@@ -239,11 +241,11 @@ pub(super) fn metadata(object: &Value, name_rule: names::Rule, causes: &mut Caus
     } else {
         check_name(causes, "metadata.name", name, name_rule);
     }
-    labels(&metadata["labels"], "metadata.labels", causes);
-    annotations(&metadata["annotations"], "metadata.annotations", causes);
+    check_labels(&metadata["labels"], "metadata.labels", causes);
+    check_annotations(&metadata["annotations"], "metadata.annotations", causes);
     check_owners(&metadata["ownerReferences"], causes);
     let finalizers = metadata["finalizers"].as_array();
-    at_most(
+    check_count(
         FINALIZERS_MAX,
         finalizers.map_or(0, Vec::len),
         "metadata.finalizers",
@@ -255,11 +257,11 @@ pub(super) fn metadata(object: &Value, name_rule: names::Rule, causes: &mut Caus
     }
 }
 
-/// Adds an error if there are more than `items_max` items at `path`.
-pub(super) fn at_most(items_max: usize, items: usize, path: &str, causes: &mut Causes) {
-    if items > items_max {
+/// Adds an error if `count`, the number of items at `path`, is greater than `items_max`.
+pub(super) fn check_count(items_max: usize, count: usize, path: &str, causes: &mut Causes) {
+    if count > items_max {
         let detail = format!("must have at most {items_max} items");
-        causes.invalid(path, &json!(items), &detail);
+        causes.invalid(path, &json!(count), &detail);
     }
 }
 
@@ -273,8 +275,8 @@ pub(super) fn check_lengths(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Like [`check_lengths`], but checks only the metadata. Used for custom resources, whose other fields only clients
-/// read.
+/// Like [`check_lengths`], but checks only the metadata. This is enough for custom resources, because only clients read
+/// their other fields.
 pub(super) fn check_metadata_lengths(object: &Value, causes: &mut Causes) {
     if has_long_collection(&object["metadata"]) {
         check_lengths_at(&object["metadata"], "metadata", causes);
@@ -285,10 +287,11 @@ fn has_long_collection(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.len() > ITEMS_MAX || items.iter().any(has_long_collection),
         Value::Object(members) => {
-            let mut limited = members
+            let mut limited_members = members
                 .iter()
                 .filter(|(name, _)| !UNLIMITED_MAPS.contains(&name.as_str()));
-            members.len() > ITEMS_MAX || limited.any(|(_, member)| has_long_collection(member))
+            members.len() > ITEMS_MAX
+                || limited_members.any(|(_, member)| has_long_collection(member))
         }
         _ => false,
     }
@@ -297,7 +300,7 @@ fn has_long_collection(value: &Value) -> bool {
 fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
     match value {
         Value::Array(items) => {
-            at_most(ITEMS_MAX, items.len(), path, causes);
+            check_count(ITEMS_MAX, items.len(), path, causes);
             for (index, item) in items
                 .iter()
                 .enumerate()
@@ -307,7 +310,7 @@ fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
             }
         }
         Value::Object(members) => {
-            at_most(ITEMS_MAX, members.len(), path, causes);
+            check_count(ITEMS_MAX, members.len(), path, causes);
             for (name, member) in members {
                 if !UNLIMITED_MAPS.contains(&name.as_str()) && has_long_collection(member) {
                     let dot = if path.is_empty() { "" } else { "." };
@@ -320,7 +323,7 @@ fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Checks the keys and values of the labels under `path`.
-pub(super) fn labels(labels: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_labels(labels: &Value, path: &str, causes: &mut Causes) {
     for (key, value) in labels.as_object().into_iter().flatten() {
         check_name(causes, path, key, names::qualified);
         let value = value.as_str().unwrap_or_default();
@@ -329,7 +332,7 @@ pub(super) fn labels(labels: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Adds an error if the field is a negative number.
-pub(super) fn non_negative(object: &Value, path: &str, field: &str, causes: &mut Causes) {
+pub(super) fn check_non_negative(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     let value = &object[field];
     if value.as_i64().is_some_and(|number| number < 0) {
         let detail = "must be greater than or equal to 0";
@@ -350,12 +353,12 @@ pub(super) fn check_name(
 }
 
 /// Checks the annotations under `path`: their keys, and their total size.
-pub(super) fn annotations(annotations: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Causes) {
     let mut bytes = 0;
     for (key, value) in annotations.as_object().into_iter().flatten() {
         // As in Kubernetes, the keys of annotations may have capital letters.
-        let lower = key.to_lowercase();
-        check_name(causes, path, &lower, names::qualified);
+        let lowercase_key = key.to_lowercase();
+        check_name(causes, path, &lowercase_key, names::qualified);
         bytes += key.len() + value.as_str().map_or(0, str::len);
     }
     if bytes > ANNOTATIONS_BYTES_MAX {
@@ -374,10 +377,10 @@ fn check_owners(owners: &Value, causes: &mut Causes) {
         }
     }
     let controllers = owners.iter().filter(|owner| owner["controller"] == true);
-    let controllers = controllers.count();
-    let other_owners = owners.len() - controllers;
-    at_most(OWNERS_MAX, other_owners, "metadata.ownerReferences", causes);
-    if controllers > 1 {
+    let controller_count = controllers.count();
+    let other_owners = owners.len() - controller_count;
+    check_count(OWNERS_MAX, other_owners, "metadata.ownerReferences", causes);
+    if controller_count > 1 {
         let detail = "only one reference can have controller set to true";
         causes.invalid("metadata.ownerReferences", &json!(owners), detail);
     }
@@ -427,7 +430,7 @@ mod tests {
         ];
         for (meta, expected) in table {
             let mut causes = Causes::default();
-            metadata(
+            check_metadata(
                 &json!({"metadata": meta}),
                 names::dns_subdomain,
                 &mut causes,
@@ -436,7 +439,7 @@ mod tests {
             assert_eq!(fields, expected, "{meta}");
         }
         let mut causes = Causes::default();
-        metadata(
+        check_metadata(
             &json!({"metadata": {"name": "a.b"}}),
             names::dns_label,
             &mut causes,
@@ -449,7 +452,7 @@ mod tests {
 
     #[test]
     fn lists_and_maps_are_limited_except_for_user_data() {
-        let reported = |object: Value| {
+        let errors_of = |object: Value| {
             let mut causes = Causes::default();
             check_lengths(&object, &mut causes);
             causes.to_string()
@@ -461,11 +464,11 @@ mod tests {
             "data": map(ITEMS_MAX + 1),
             "spec": [vec![1; ITEMS_MAX]],
         });
-        assert_eq!(reported(at_limit), "");
+        assert_eq!(errors_of(at_limit), "");
         let over_limit = json!({"metadata": {"labels": map(ITEMS_MAX + 1)}, "spec": {"a": [{"b": vec![1; ITEMS_MAX + 1]}]}});
-        let refused = "[metadata.labels: Invalid value: 1025: must have at most 1024 items, \
+        let expected = "[metadata.labels: Invalid value: 1025: must have at most 1024 items, \
             spec.a[0].b: Invalid value: 1025: must have at most 1024 items]";
-        assert_eq!(reported(over_limit), refused);
+        assert_eq!(errors_of(over_limit), expected);
     }
 
     #[test]
@@ -476,7 +479,7 @@ mod tests {
             let finalizers: Vec<String> = (0..finalizers).map(finalizer).collect();
             let meta = json!({"name": "a", "ownerReferences": vec![owner.clone(); owners], "finalizers": finalizers});
             let mut causes = Causes::default();
-            metadata(
+            check_metadata(
                 &json!({"metadata": meta}),
                 names::dns_subdomain,
                 &mut causes,
@@ -487,8 +490,8 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert!(fields(OWNERS_MAX, FINALIZERS_MAX).is_empty());
-        let refused = ["metadata.ownerReferences", "metadata.finalizers"];
-        assert_eq!(fields(OWNERS_MAX + 1, FINALIZERS_MAX + 1), refused);
+        let expected = ["metadata.ownerReferences", "metadata.finalizers"];
+        assert_eq!(fields(OWNERS_MAX + 1, FINALIZERS_MAX + 1), expected);
         let mut causes = Causes::default();
         causes.invalid("a", &json!("\"".repeat(1 << 20)), "the reason");
         let cause = causes.iter().next().unwrap();
@@ -503,7 +506,7 @@ mod tests {
             (0..50_000).map(|n| (format!("-{n}"), json!("-"))).collect();
         let object = json!({"metadata": {"name": "a", "labels": labels}});
         let mut causes = Causes::default();
-        metadata(&object, names::dns_subdomain, &mut causes);
+        check_metadata(&object, names::dns_subdomain, &mut causes);
         assert_eq!(causes.iter().count(), CAUSES_MAX);
         assert_eq!(causes.to_json().as_array().unwrap().len(), CAUSES_MAX);
         assert!(

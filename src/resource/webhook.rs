@@ -1,5 +1,5 @@
 //! Admission webhooks: finds the webhooks to call for a write, and interprets their answers. Admission policies, which
-//! need no webhook, are in [`policy`].
+//! Kagero evaluates itself, are in [`policy`].
 //!
 //! This follows Kubernetes' rules for `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.
 //! `plan/webhooks.rs` decides when webhooks run, and `actors/api/webhooks.rs` makes the calls.
@@ -34,14 +34,14 @@ const TIMEOUT_SECONDS_DEFAULT: u32 = 10;
 /// The two kinds of webhooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HookKind {
-    /// Mutating webhooks change objects, one after the other.
+    /// Mutating webhooks may change the object. They are called one after the other.
     Mutating,
-    /// Validating webhooks only accept or reject.
+    /// Validating webhooks only accept or reject the write.
     Validating,
 }
 
 impl HookKind {
-    fn prefix(self) -> &'static str {
+    fn key_prefix(self) -> &'static str {
         match self {
             Self::Mutating => "mutatingwebhookconfigurations.admissionregistration.k8s.io/",
             Self::Validating => "validatingwebhookconfigurations.admissionregistration.k8s.io/",
@@ -59,43 +59,44 @@ pub(crate) struct Hook {
     pub server: Server,
     pub timeout_seconds: u32,
     /// Whether the write continues if the webhook fails (`failurePolicy: Ignore`).
-    pub fails_open: bool,
+    pub ignores_failure: bool,
     /// Whether the webhook may be called for a dry run.
     pub supports_dry_run: bool,
     /// Whether the webhook is called again if the object changes after the first call (`reinvocationPolicy: IfNeeded`).
     pub is_reinvocable: bool,
     /// The version of `AdmissionReview` that the webhook understands.
-    pub version: &'static str,
+    pub review_version: &'static str,
+    /// The rules and selectors that say which writes the webhook applies to.
     pub matching: Matching,
     pub conditions: Vec<Condition>,
 }
 
 impl Hook {
-    fn read(configuration: &str, hook: &Value) -> Self {
+    fn read(configuration_name: &str, hook: &Value) -> Self {
         let name = hook["name"].as_str().unwrap_or_default().to_owned();
         let seconds = hook["timeoutSeconds"].as_u64();
         let versions = hook["admissionReviewVersions"].as_array();
         let review_version = versions.into_iter().flatten().find_map(|version| {
-            let known = ["v1", "v1beta1"].into_iter();
-            known.into_iter().find(|known| version == known)
+            let mut supported_versions = ["v1", "v1beta1"].into_iter();
+            supported_versions.find(|supported| version == supported)
         });
         let side_effects = non_empty_str(&hook["sideEffects"]);
         Self {
-            id: format!("{configuration}/{name}"),
+            id: format!("{configuration_name}/{name}"),
             name,
-            server: Server::read(&hook["clientConfig"]),
+            server: Server::from_client_config(&hook["clientConfig"]),
             timeout_seconds: seconds.map_or(TIMEOUT_SECONDS_DEFAULT, |seconds| seconds as u32),
-            fails_open: hook["failurePolicy"] == "Ignore",
+            ignores_failure: hook["failurePolicy"] == "Ignore",
             supports_dry_run: matches!(side_effects, Some("None" | "NoneOnDryRun")),
             is_reinvocable: hook["reinvocationPolicy"] == "IfNeeded",
-            version: review_version.unwrap_or("v1"),
+            review_version: review_version.unwrap_or("v1"),
             matching: Matching::read(hook, "rules"),
             conditions: Condition::read_all(&hook["matchConditions"]),
         }
     }
 }
 
-static CONFIGURATIONS: ParseCache<Vec<Arc<Hook>>> = ParseCache::new();
+static CONFIGURATION_CACHE: ParseCache<Vec<Arc<Hook>>> = ParseCache::new();
 
 fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
     let name = configuration["metadata"]["name"].as_str();
@@ -104,12 +105,12 @@ fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
     hooks.collect()
 }
 
-/// Returns all webhooks of one kind in calling order, which is the order of their configurations' names.
-pub(crate) fn all(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
-    let configurations = CONFIGURATIONS.all(view, kind.prefix(), read_hooks);
-    let mut all = Vec::new();
+/// Returns all webhooks of one kind in the order in which they are called: sorted by the name of their configuration.
+pub(crate) fn all_hooks(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
+    let configurations = CONFIGURATION_CACHE.all(view, kind.key_prefix(), read_hooks);
+    let mut ordered_hooks = Vec::new();
     for hooks in configurations {
-        all.extend(hooks.iter().cloned());
+        ordered_hooks.extend(hooks.iter().cloned());
     }
-    all
+    ordered_hooks
 }

@@ -11,22 +11,23 @@ use k8s_openapi::api::core::v1::{
 use crate::resource::cache::storage::matches_term;
 
 /// A pod's node affinity.
-pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
+pub(crate) fn node_affinity(spec: &PodSpec) -> Option<&NodeAffinity> {
     spec.affinity.as_ref()?.node_affinity.as_ref()
 }
 
 /// The number of requirements and values in a pod's node affinity. The scheduler checks each of them for every node.
 pub(crate) fn requirement_count(spec: &PodSpec) -> usize {
     let preferred = preferred_terms(spec).iter().map(|term| &term.preference);
-    let requirements = |term: &NodeSelectorTerm| {
+    let count_in_term = |term: &NodeSelectorTerm| {
         let lists = [&term.match_expressions, &term.match_fields];
-        let all = lists.into_iter().flatten().flatten();
-        all.map(|r| 1 + r.values.as_ref().map_or(0, Vec::len))
+        let requirements = lists.into_iter().flatten().flatten();
+        requirements
+            .map(|requirement| 1 + requirement.values.as_ref().map_or(0, Vec::len))
             .sum::<usize>()
     };
     let required = required_terms(spec).into_iter().flatten();
     let terms = required.chain(preferred);
-    terms.map(|term| 1 + requirements(term)).sum()
+    terms.map(|term| 1 + count_in_term(term)).sum()
 }
 
 /// The names of the nodes on which the pod may run, if the pod's affinity selects nodes by name. The pods of a
@@ -44,18 +45,18 @@ pub(super) fn required_node_names(pod: &Pod) -> Option<BTreeSet<&str>> {
 }
 
 fn required_terms(spec: &PodSpec) -> Option<&Vec<NodeSelectorTerm>> {
-    let required = of(spec)?
+    let required = node_affinity(spec)?
         .required_during_scheduling_ignored_during_execution
         .as_ref()?;
     Some(&required.node_selector_terms)
 }
 
-/// Whether the node has every label of `nodeSelector` and meets one term of the required affinity.
+/// Whether the node has every label of `nodeSelector` and meets at least one term of the required affinity.
 pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
     let Some(spec) = &pod.spec else { return true };
     let labels = node.metadata.labels.as_ref();
     let mut selector = spec.node_selector.iter().flatten();
-    if !selector.all(|(key, value)| labels.and_then(|l| l.get(key)) == Some(value)) {
+    if !selector.all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value)) {
         return false;
     }
     required_terms(spec).is_none_or(|terms| terms.iter().any(|term| matches_term(term, node)))
@@ -64,16 +65,17 @@ pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
 /// The total weight of the preferred terms that the node does not meet. It is 0 if the node meets all these terms.
 pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
     let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
-    let missed = terms
+    let missed_terms = terms
         .iter()
         .filter(|term| !matches_term(&term.preference, node));
-    missed.map(|term| i64::from(term.weight)).sum()
+    missed_terms.map(|term| i64::from(term.weight)).sum()
 }
 
 fn preferred_terms(spec: &PodSpec) -> &[PreferredSchedulingTerm] {
-    of(spec)
-        .and_then(|a| {
-            a.preferred_during_scheduling_ignored_during_execution
+    node_affinity(spec)
+        .and_then(|affinity| {
+            affinity
+                .preferred_during_scheduling_ignored_during_execution
                 .as_deref()
         })
         .unwrap_or_default()

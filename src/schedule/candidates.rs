@@ -18,11 +18,13 @@ use super::reason::Reason;
 use super::scores::{Cost, add_neighbour_cost, cost};
 use super::work::check_cost;
 
-/// A node that passes the filters for the class's next pod. Rules that depend on earlier placements are checked later.
+/// A node that passes the filters for the class's next pod. The pod's rules about other pods are checked again in
+/// [`Candidates::pop`], because each placement can change their result.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     /// The node's own cost, without the cost of its group.
     cost: Cost,
+    /// A random number that decides between nodes of equal cost.
     tiebreak: u32,
     node: usize,
     /// Each check of a node gets a new sequence number. Only the candidate from a node's latest check is valid.
@@ -41,9 +43,10 @@ pub(super) struct Search<'a, 'b> {
 /// The nodes of one group.
 #[derive(Default)]
 struct Group {
-    best: BinaryHeap<Reverse<Candidate>>,
+    /// The feasible nodes found so far. The node with the lowest cost is on top.
+    heap: BinaryHeap<Reverse<Candidate>>,
     /// The number of nodes in this group that were checked.
-    checked: usize,
+    checked_count: usize,
 }
 
 /// The feasible nodes for the pods of one class.
@@ -53,7 +56,8 @@ pub(super) struct Candidates {
     /// (index of the constraint, pod count). The nodes become feasible when the emptiest domain reaches that pod count.
     parked: BTreeMap<(usize, i64), Vec<Candidate>>,
     /// The sequence number of each node's latest candidate.
-    latest_sequence: Vec<u32>,
+    sequence_by_node: Vec<u32>,
+    /// The sequence number of the most recent check of any node.
     last_sequence: u32,
     /// The position in each group at which the search starts.
     offset: usize,
@@ -68,26 +72,27 @@ impl Candidates {
     /// compares all nodes. In each group, the search starts at the position `offset`.
     pub(super) fn new(search: &mut Search<'_, '_>, nodes_min: usize, offset: usize) -> Self {
         let topology_map = search.pod_info.neighbours.topology_map().clone();
-        let groups = topology_map.groups().len();
-        let is_small = topology_map.len() <= nodes_min;
+        let group_count = topology_map.groups().len();
+        let is_small_cluster = topology_map.len() <= nodes_min;
         let mut candidates = Self {
             groups: Vec::new(),
             parked: BTreeMap::new(),
-            latest_sequence: vec![0; topology_map.len()],
+            sequence_by_node: vec![0; topology_map.len()],
             last_sequence: 0,
             offset,
             check_cost: check_cost(search.pod_info.pod),
-            batch_size: if is_small {
+            batch_size: if is_small_cluster {
                 usize::MAX
             } else {
-                nodes_min.div_ceil(groups)
+                nodes_min.div_ceil(group_count)
             },
         };
+        // If the pod names its nodes, only those nodes are checked. All other nodes count as already checked.
         let required_names = affinity::required_node_names(search.pod_info.pod);
         candidates
             .groups
             .extend(topology_map.groups().iter().map(|nodes| Group {
-                checked: if required_names.is_some() {
+                checked_count: if required_names.is_some() {
                     nodes.len()
                 } else {
                     0
@@ -101,10 +106,10 @@ impl Candidates {
             {
                 candidates.check_node(node, search);
             }
-        } else if !is_small {
-            let preferred =
+        } else if !is_small_cluster {
+            let preferred_nodes =
                 (0..topology_map.len()).filter(|node| search.pod_info.neighbours.attracts(*node));
-            for node in preferred.take(nodes_min) {
+            for node in preferred_nodes.take(nodes_min) {
                 candidates.check_node(node, search);
             }
         }
@@ -113,18 +118,19 @@ impl Candidates {
 
     /// The position at which the next search should start, so that all nodes are considered equally often.
     pub(super) fn next_offset(&self) -> usize {
-        let checked = self.groups.iter().map(|group| group.checked).max();
-        self.offset + checked.unwrap_or(0)
+        let checked_count = self.groups.iter().map(|group| group.checked_count).max();
+        self.offset + checked_count.unwrap_or(0)
     }
 
     /// Removes and returns the best node for the next pod.
     pub(super) fn pop(&mut self, search: &mut Search<'_, '_>) -> Option<Arc<str>> {
         let neighbours = search.pod_info.neighbours;
         self.unpark(neighbours);
+        // The best group so far, as (cost of its best node, tiebreak, index of the group).
         let mut best: Option<(Cost, u32, usize)> = None;
         for (group, nodes) in neighbours.topology_map().groups().iter().enumerate() {
             if neighbours
-                .rejection_by_rules(RuleScope::Group, nodes[0])
+                .rejection_in_scope(RuleScope::Group, nodes[0])
                 .is_some()
             {
                 continue;
@@ -140,8 +146,9 @@ impl Candidates {
             );
             best = best.into_iter().chain([ranking]).min();
         }
-        let Reverse(best) = self.groups[best?.2].best.pop()?;
-        Some(neighbours.topology_map().name(best.node).clone())
+        let (_, _, best_group) = best?;
+        let Reverse(candidate) = self.groups[best_group].heap.pop()?;
+        Some(neighbours.topology_map().name(candidate.node).clone())
     }
 
     /// Called after a pod was placed on `node`. Checks that node again, and all other nodes whose cost has changed.
@@ -159,18 +166,18 @@ impl Candidates {
     /// The best feasible node of a group.
     fn best_of_group(&mut self, group: usize, search: &mut Search<'_, '_>) -> Option<&Candidate> {
         let neighbours = search.pod_info.neighbours;
-        if self.groups[group].checked == 0 {
-            // Search the group even if it already has a candidate. That candidate may come from `on_placed`.
-            self.check_more(group, search);
+        if self.groups[group].checked_count == 0 {
+            // The group was never searched. Search it even if `on_placed` has already added a candidate to its heap.
+            self.check_more_nodes(group, search);
         }
         loop {
-            while let Some(Reverse(top)) = self.groups[group].best.peek() {
-                let is_stale = top.sequence != self.latest_sequence[top.node];
-                let rejection = neighbours.rejection_by_rules(RuleScope::Node, top.node);
+            while let Some(Reverse(top)) = self.groups[group].heap.peek() {
+                let is_stale = top.sequence != self.sequence_by_node[top.node];
+                let rejection = neighbours.rejection_in_scope(RuleScope::Node, top.node);
                 if !is_stale && rejection.is_none() {
                     break;
                 }
-                let Some(Reverse(top)) = self.groups[group].best.pop() else {
+                let Some(Reverse(top)) = self.groups[group].heap.pop() else {
                     break;
                 };
                 if let Some(condition) = neighbours.unpark_condition(top.node).filter(|_| !is_stale)
@@ -178,26 +185,26 @@ impl Candidates {
                     self.parked.entry(condition).or_default().push(top);
                 }
             }
-            if !self.groups[group].best.is_empty() {
-                return self.groups[group].best.peek().map(|Reverse(top)| top);
+            if !self.groups[group].heap.is_empty() {
+                return self.groups[group].heap.peek().map(|Reverse(top)| top);
             }
-            if !self.check_more(group, search) {
+            if !self.check_more_nodes(group, search) {
                 return None;
             }
         }
     }
 
     /// Checks more nodes of a group. Returns whether any of them is feasible.
-    fn check_more(&mut self, group: usize, search: &mut Search<'_, '_>) -> bool {
+    fn check_more_nodes(&mut self, group: usize, search: &mut Search<'_, '_>) -> bool {
         let topology_map = search.pod_info.neighbours.topology_map().clone();
         let nodes = &topology_map.groups()[group];
-        let mut found = 0;
-        while found < self.batch_size && self.groups[group].checked < nodes.len() {
-            let at = (self.offset + self.groups[group].checked) % nodes.len();
-            self.groups[group].checked += 1;
-            found += usize::from(self.check_node(nodes[at], search));
+        let mut feasible_count = 0;
+        while feasible_count < self.batch_size && self.groups[group].checked_count < nodes.len() {
+            let position = (self.offset + self.groups[group].checked_count) % nodes.len();
+            self.groups[group].checked_count += 1;
+            feasible_count += usize::from(self.check_node(nodes[position], search));
         }
-        found > 0
+        feasible_count > 0
     }
 
     /// Adds a node to its group's heap if the node can run the next pod, either now or after other pods are placed.
@@ -206,14 +213,14 @@ impl Candidates {
         let neighbours = search.pod_info.neighbours;
         *search.checks += self.check_cost;
         self.last_sequence += 1;
-        self.latest_sequence[node] = self.last_sequence;
+        self.sequence_by_node[node] = self.last_sequence;
         // A node that topology spread rejects may become feasible when more pods are placed. Other rejections are
         // final.
-        let rejection = neighbours.rejection_by_rules(RuleScope::Node, node);
+        let rejection = neighbours.rejection_in_scope(RuleScope::Node, node);
         if rejection.is_some_and(|reason| reason != Reason::Spread) {
             return false;
         }
-        let state = search.cluster.state(node);
+        let state = search.cluster.node_state(node);
         let fits = may_fit(search.pod_info, state);
         if fits {
             let candidate = Candidate {
@@ -226,7 +233,7 @@ impl Candidates {
                 sequence: self.last_sequence,
             };
             let group = neighbours.topology_map().group_of(node);
-            self.groups[group].best.push(Reverse(candidate));
+            self.groups[group].heap.push(Reverse(candidate));
         }
         fits
     }
@@ -244,7 +251,7 @@ impl Candidates {
             {
                 for candidate in self.parked.remove(&condition).into_iter().flatten() {
                     let group = neighbours.topology_map().group_of(candidate.node);
-                    self.groups[group].best.push(Reverse(candidate));
+                    self.groups[group].heap.push(Reverse(candidate));
                 }
             }
         }

@@ -22,10 +22,12 @@ const CLASSES_COMPARED_MAX: usize = 4;
 
 /// Pods that get the same filter results and scores on every node.
 pub(super) struct Class<'a> {
-    /// The pods. Never empty.
+    /// The pods, each with its key. The list is never empty.
     pub(super) pods: Vec<&'a (ObjectKey, Arc<Pod>)>,
-    /// The traits of each pod, such as its labels. The affinity rules of other pods are matched against these traits.
+    /// The traits of each pod in `pods`: its namespace, labels and pod affinity terms. The rules of other pods are
+    /// matched against these traits.
     pub(super) traits: Vec<Arc<PodTraits>>,
+    /// What each pod uses on a node, or an error if a resource request cannot be parsed.
     pub(super) demand: Result<Arc<Demand>, QuantityError>,
 }
 
@@ -42,7 +44,7 @@ impl Class<'_> {
         let (Some(first_spec), Some(spec)) = (&self.pods[0].1.spec, &pod.spec) else {
             return false;
         };
-        let has_same_labels = || {
+        let has_same_traits = || {
             let needs_exact_match = has_single_pod_rules || pod_rule_count(first_spec) > 0;
             if needs_exact_match {
                 *self.traits[0] == *traits
@@ -57,11 +59,12 @@ impl Class<'_> {
             && first_spec.node_selector == spec.node_selector
             && first_spec.affinity == spec.affinity
             && first_spec.topology_spread_constraints == spec.topology_spread_constraints
-            && has_same_labels()
+            && has_same_traits()
     }
 }
 
-/// Groups pods into classes, in order of priority. Pods beyond the work limit of one plan are postponed.
+/// Groups pods into classes, in order of priority. Once the pods exceed [`REQUIREMENTS_MAX`], the remaining pods are
+/// added to `postponed`.
 ///
 /// `has_single_pod_rules` is true if a bound pod has an affinity rule that selects one specific pod of a controller,
 /// for example by the label `statefulset.kubernetes.io/pod-name`.
@@ -73,10 +76,11 @@ pub(super) fn classes<'a>(
     let mut by_priority: Vec<_> = pending.iter().collect();
     by_priority.sort_by_key(|(_, pod)| Reverse(priority(pod)));
     let mut classes: Vec<Class<'_>> = Vec::new();
+    // Maps (namespace, UID of the controller) to the indexes of that controller's classes.
     let mut by_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
     let mut requirements_read = 0;
-    for item in by_priority {
-        let (key, pod) = item;
+    for keyed_pod in by_priority {
+        let (key, pod) = keyed_pod;
         // The first pod is never postponed, because `requirements_read` starts at 0.
         if requirements_read > REQUIREMENTS_MAX {
             postponed.push(key.clone());
@@ -94,14 +98,14 @@ pub(super) fn classes<'a>(
         if let Some(&index) = newest_indexes
             .find(|index| classes[**index].accepts(pod, &demand, &traits, has_single_pod_rules))
         {
-            classes[index].pods.push(item);
+            classes[index].pods.push(keyed_pod);
             classes[index].traits.push(traits);
             continue;
         }
         if let Some(class_indexes) = &mut class_indexes {
             class_indexes.push(classes.len());
         }
-        let (pods, traits) = (vec![item], vec![traits]);
+        let (pods, traits) = (vec![keyed_pod], vec![traits]);
         classes.push(Class {
             pods,
             traits,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 
-use super::demand::{Demand, images};
+use super::demand::{Demand, image_hashes};
 use super::node_state::NodeState;
 use super::numbered_nodes::NumberedNodes;
 use super::pods_by_traits::{PodTraits, PodsByTraits};
@@ -16,7 +16,7 @@ use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey};
 
-/// Which waiting pods are tried again after a change.
+/// Says which pending pods the scheduler tries to place again after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Retry {
     /// No pods.
@@ -34,7 +34,7 @@ struct Placement {
     demand: Arc<Demand>,
     traits: Arc<PodTraits>,
     /// Whether the pod's binding is still being written, so that the cache does not show the pod on the node yet.
-    assumed: bool,
+    is_assumed: bool,
 }
 
 /// The nominated node of a pod. Other pods are evicted from this node to make room for the pod.
@@ -42,24 +42,24 @@ struct Placement {
 struct Nomination {
     node: String,
     /// Whether the nomination is not in the cache yet.
-    assumed: bool,
+    is_assumed: bool,
 }
 
 /// All nodes, with what their pods use.
 ///
-/// Invariant: each node's sums, and `pod_index`, count exactly the pods in `placed`. A node's list of images may
+/// Invariant: each node's sums, and `pod_index`, count exactly the pods in `placements`. A node's list of images may
 /// include images of pods that have ended.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub(crate) nodes: OrdMap<Arc<str>, Arc<NodeState>>,
-    placed: OrdMap<ObjectKey, Placement>,
+    placements: OrdMap<ObjectKey, Placement>,
     pub(super) pod_index: PodsByTraits,
     /// The pods that have no node yet but have a nominated node.
-    nominated: OrdMap<ObjectKey, Nomination>,
-    /// The cache in which claims and volumes are looked up. It is set only in the copy for a plan, because a long-lived
-    /// clone of the cache would keep old pods in memory.
-    pub(super) storage: Cache,
-    /// The nodes by index. Like `storage`, this field is set only in the copy for a plan.
+    nominations: OrdMap<ObjectKey, Nomination>,
+    /// The cache in which a plan looks up objects, such as claims and volumes. It is set only in the copy for a plan,
+    /// because a long-lived clone of the cache would keep old pods in memory.
+    pub(super) cache: Cache,
+    /// The nodes by index. Like `cache`, this field is set only in the copy for a plan.
     numbered_nodes: NumberedNodes,
 }
 
@@ -76,11 +76,11 @@ impl Cluster {
         cluster
     }
 
-    /// A copy for a plan, which also knows claims and volumes.
+    /// Returns a copy for a plan. The copy contains `cache`, so that the plan can look up claims and volumes.
     #[must_use]
-    pub fn with_storage(&self, cache: &Cache) -> Self {
+    pub fn with_cache(&self, cache: &Cache) -> Self {
         Self {
-            storage: cache.clone(),
+            cache: cache.clone(),
             ..self.clone()
         }
     }
@@ -94,21 +94,23 @@ impl Cluster {
     }
 
     /// The names of the nodes that have a Node object, by index.
-    pub(super) fn names(&self) -> &Arc<[Arc<str>]> {
+    pub(super) fn node_names(&self) -> &Arc<[Arc<str>]> {
         self.numbered_nodes.names()
     }
 
     /// The state of the node with this index.
-    pub(super) fn state(&self, node: usize) -> &NodeState {
-        let existing = self.numbered_nodes.state(node);
-        existing.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
+    pub(super) fn node_state(&self, node: usize) -> &NodeState {
+        let cached_state = self.numbered_nodes.state(node);
+        cached_state.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
     }
 
     /// Whether `claim` is used by a pod that has a node. `pod` itself is ignored.
     pub(super) fn is_claim_used(&self, claim: &ObjectKey, pod: &ObjectKey) -> bool {
-        let others = self.placed.range(ObjectKey::new(&claim.namespace, "")..);
+        let others = self
+            .placements
+            .range(ObjectKey::new(&claim.namespace, "")..);
         let mut others = others.take_while(|(key, _)| key.namespace == claim.namespace);
-        others.any(|(key, placed)| key != pod && placed.demand.claims.contains(&claim.name))
+        others.any(|(key, placement)| key != pod && placement.demand.claims.contains(&claim.name))
     }
 
     /// Applies one change to the view. Returns which of the waiting pods may fit now.
@@ -121,17 +123,18 @@ impl Cluster {
             }
         };
         if change.prefix == Node::PREFIX {
-            // Heartbeats are not stored, so they do not cause a retry.
+            // Any change of a Node may make pods fit. Heartbeats cause no retry, because they do not change the Node
+            // object.
             self.refresh_node(cache, &change.key.name);
             retry_all_if(cache.get::<Node>(&change.key).is_some())
         } else if change.prefix == Pod::PREFIX {
-            let placement = self.placed.get(&change.key);
+            let placement = self.placements.get(&change.key);
             let (was_placed, was_assumed) = (
                 placement.is_some(),
-                placement.is_some_and(|placed| placed.assumed),
+                placement.is_some_and(|placement| placement.is_assumed),
             );
             self.refresh_pod(cache, &change.key);
-            match (was_placed, self.placed.contains_key(&change.key)) {
+            match (was_placed, self.placements.contains_key(&change.key)) {
                 (true, false) => Retry::All,
                 (was_placed, true)
                     if !was_placed || was_assumed || change.labels_before.is_some() =>
@@ -152,32 +155,33 @@ impl Cluster {
     }
 
     /// Counts a pod on a node while the pod's binding is still being written. The assumption ends when the cache shows
-    /// that the pod is bound, has ended or is deleted. [`withdraw`](Self::withdraw) also ends the assumption.
+    /// that the pod is bound, has ended or is deleted. [`end_assumption`](Self::end_assumption) ends it explicitly.
     pub fn assume(&mut self, key: ObjectKey, pod: &Pod, node: &str) {
         let traits = Arc::new(PodTraits::of(&key, pod));
-        self.insert_pod(key, node, Arc::new(demand_of(pod)), traits, true);
+        let is_assumed = true;
+        self.insert_pod(key, node, Arc::new(demand_of(pod)), traits, is_assumed);
     }
 
     /// Sets the nominated node of a pod, or clears it with `None`.
     pub fn nominate(&mut self, key: &ObjectKey, node: Option<&str>) {
         match node {
             Some(node) => {
-                let (node, assumed) = (node.to_owned(), true);
-                self.nominated
-                    .insert(key.clone(), Nomination { node, assumed });
+                let (node, is_assumed) = (node.to_owned(), true);
+                self.nominations
+                    .insert(key.clone(), Nomination { node, is_assumed });
             }
-            None => drop(self.nominated.remove(key)),
+            None => drop(self.nominations.remove(key)),
         }
     }
 
     /// Whether a pod is counted on some node.
     pub(super) fn is_counted(&self, key: &ObjectKey) -> bool {
-        self.placed.contains_key(key)
+        self.placements.contains_key(key)
     }
 
     /// The pods that have a nominated node, each with that node.
-    pub(super) fn nominated(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
-        self.nominated
+    pub(super) fn nominated_pods(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
+        self.nominations
             .iter()
             .map(|(key, nomination)| (key, nomination.node.as_str()))
     }
@@ -188,17 +192,19 @@ impl Cluster {
         key: &ObjectKey,
         node: &str,
     ) -> Option<(Arc<Demand>, Arc<PodTraits>)> {
-        let placed = self.placed.get(key);
-        let placed = placed.filter(|placed| &*placed.node == node && !placed.assumed)?;
-        Some((placed.demand.clone(), placed.traits.clone()))
+        let placement = self.placements.get(key)?;
+        let is_on_node = &*placement.node == node && !placement.is_assumed;
+        is_on_node.then(|| (placement.demand.clone(), placement.traits.clone()))
     }
 
-    /// Undoes [`assume`](Self::assume) after a failed binding. The pod is then counted according to the cache.
-    pub fn withdraw(&mut self, cache: &Cache, key: &ObjectKey) {
-        self.forget(key);
+    /// Undoes [`assume`](Self::assume) when the result of the binding is known. The pod is then counted according to
+    /// the cache.
+    pub fn end_assumption(&mut self, cache: &Cache, key: &ObjectKey) {
+        self.remove_pod(key);
         self.refresh_pod(cache, key);
     }
 
+    /// Counts a pod on a node as if the pod were bound to that node.
     pub(super) fn place(
         &mut self,
         key: ObjectKey,
@@ -206,15 +212,18 @@ impl Cluster {
         demand: Arc<Demand>,
         traits: Arc<PodTraits>,
     ) {
-        self.insert_pod(key, node, demand, traits, false);
+        let is_assumed = false;
+        self.insert_pod(key, node, demand, traits, is_assumed);
     }
 
     fn refresh_pod(&mut self, cache: &Cache, key: &ObjectKey) {
         let pod = cache.get::<Pod>(key);
-        let terminated = pod.filter(|pod| is_terminated(pod));
-        if let Some((pod, node)) = terminated.and_then(|pod| Some((pod, node_name(pod)?))) {
+        let terminated_pod = pod.filter(|pod| is_terminated(pod));
+        if let Some((pod, node)) = terminated_pod.and_then(|pod| Some((pod, node_name(pod)?))) {
             // Remember the images of finished pods too. For example, the next pod of a CronJob needs the same image.
-            self.update_node(&node.into(), |state| state.remember_images(&images(pod)));
+            self.update_node(&node.into(), |state| {
+                state.remember_images(&image_hashes(pod))
+            });
         }
         let pod = pod.filter(|pod| !is_terminated(pod));
         let node = pod.and_then(|pod| node_name(pod));
@@ -223,10 +232,11 @@ impl Cluster {
         match (pod, node) {
             (Some(pod), Some(node)) => {
                 let traits = Arc::new(PodTraits::of(key, pod));
-                self.insert_pod(key.clone(), node, Arc::new(demand_of(pod)), traits, false);
+                self.place(key.clone(), node, Arc::new(demand_of(pod)), traits);
             }
-            (Some(_), None) if self.placed.get(key).is_some_and(|p| p.assumed) => {}
-            _ => self.forget(key),
+            // The pod's binding is still being written, so the pod stays on its assumed node.
+            (Some(_), None) if self.placements.get(key).is_some_and(|p| p.is_assumed) => {}
+            _ => self.remove_pod(key),
         }
     }
 
@@ -236,41 +246,43 @@ impl Cluster {
         node: &str,
         demand: Arc<Demand>,
         traits: Arc<PodTraits>,
-        assumed: bool,
+        is_assumed: bool,
     ) {
-        self.forget(&key);
+        self.remove_pod(&key);
         let existing = self.nodes.get_key_value(node);
         let node: Arc<str> = existing.map_or_else(|| node.into(), |(existing, _)| existing.clone());
         self.update_node(&node, |state| state.add(&demand));
-        let placed = Placement {
+        let placement = Placement {
             traits: self.pod_index.add(traits, &node),
             node,
             demand,
-            assumed,
+            is_assumed,
         };
-        self.placed.insert(key, placed);
+        self.placements.insert(key, placement);
     }
 
     fn refresh_nomination(&mut self, key: &ObjectKey, pod: Option<&Pod>) {
-        let stored = pod.and_then(|pod| pod.status.as_ref()?.nominated_node_name.as_deref());
-        match stored.filter(|node| !node.is_empty()) {
+        let stored_node = pod.and_then(|pod| pod.status.as_ref()?.nominated_node_name.as_deref());
+        match stored_node.filter(|node| !node.is_empty()) {
             Some(node) => {
-                let (node, assumed) = (node.to_owned(), false);
-                self.nominated
-                    .insert(key.clone(), Nomination { node, assumed });
+                let (node, is_assumed) = (node.to_owned(), false);
+                self.nominations
+                    .insert(key.clone(), Nomination { node, is_assumed });
             }
-            None if pod.is_some() && self.nominated.get(key).is_some_and(|n| n.assumed) => {}
-            None => drop(self.nominated.remove(key)),
+            // The nomination is still being written, so it is kept.
+            None if pod.is_some() && self.nominations.get(key).is_some_and(|n| n.is_assumed) => {}
+            None => drop(self.nominations.remove(key)),
         }
     }
 
-    pub(super) fn forget(&mut self, key: &ObjectKey) {
+    /// Stops counting a pod on its node.
+    pub(super) fn remove_pod(&mut self, key: &ObjectKey) {
         if let Some(Placement {
             node,
             demand,
             traits,
             ..
-        }) = self.placed.remove(key)
+        }) = self.placements.remove(key)
         {
             self.pod_index.remove(&traits, &node);
             self.update_node(&node, |state| state.subtract(&demand));
@@ -283,10 +295,10 @@ impl Cluster {
     }
 
     fn update_node(&mut self, name: &Arc<str>, change: impl FnOnce(&mut NodeState)) {
-        self.numbered_nodes.forget(name);
+        self.numbered_nodes.invalidate(name);
         let mut state = self.nodes.remove(name).unwrap_or_default();
         change(Arc::make_mut(&mut state));
-        if state.node.is_some() || state.pods > 0 {
+        if state.node.is_some() || state.pod_count > 0 {
             self.nodes.insert(name.clone(), state);
         }
     }

@@ -32,13 +32,13 @@ pub(crate) struct HostPort {
 pub(crate) struct Demand {
     /// The pod's priority. The pod may preempt pods with a lower priority.
     pub(crate) priority: i32,
-    /// Requested CPU, used by the filter.
+    /// Requested CPU. `filters.rs` checks that a node has this much free CPU.
     pub(crate) cpu_millis: u64,
-    /// Requested memory, used by the filter.
+    /// Requested memory. `filters.rs` checks that a node has this much free memory.
     pub(crate) memory_bytes: u64,
-    /// Requested CPU, or the default if there is no request. Used by the score.
+    /// Requested CPU, or the default if there is no request. `scores.rs` uses this value to rank nodes.
     pub(crate) scored_cpu_millis: u64,
-    /// Requested memory, or the default if there is no request. Used by the score.
+    /// Requested memory, or the default if there is no request. `scores.rs` uses this value to rank nodes.
     pub(crate) scored_memory_bytes: u64,
     /// Requested ephemeral storage, huge pages and devices, by resource name.
     pub(crate) other_resources: BTreeMap<String, u64>,
@@ -48,8 +48,8 @@ pub(crate) struct Demand {
     pub(crate) images: Vec<u64>,
     /// The names of the pod's PersistentVolumeClaims.
     pub(crate) claims: Vec<String>,
-    /// The UID of the pod's controller. `None` if the pod is being deleted, so that the scheduler does not avoid this
-    /// node for the pod's replacement.
+    /// The UID of the pod's controller. The scheduler spreads the pods of one controller over the nodes. The field is
+    /// `None` if the pod is being deleted, so that the pod's replacement does not avoid the pod's node.
     pub owner: Option<String>,
 }
 
@@ -65,9 +65,9 @@ impl Demand {
             scored_cpu_millis: or_default(requested.cpu_millis, CPU_MILLIS_DEFAULT),
             scored_memory_bytes: or_default(requested.memory_bytes, MEMORY_BYTES_DEFAULT),
             other_resources: other_requests(pod)?,
-            ports: ports(pod),
-            images: images(pod),
-            claims: claims_of(pod).map(|used| used.claim).collect(),
+            ports: host_ports(pod),
+            images: image_hashes(pod),
+            claims: claims_of(pod).map(|claim_use| claim_use.claim).collect(),
             owner: controller_uid(pod)
                 .filter(|_| !is_terminating(pod))
                 .map(str::to_owned),
@@ -81,7 +81,7 @@ pub(crate) fn controller_uid(pod: &Pod) -> Option<&str> {
 }
 
 /// The hashes of a pod's image names, sorted and without duplicates.
-pub(super) fn images(pod: &Pod) -> Vec<u64> {
+pub(super) fn image_hashes(pod: &Pod) -> Vec<u64> {
     let Some(spec) = &pod.spec else {
         return Vec::new();
     };
@@ -99,7 +99,7 @@ pub(super) fn images(pod: &Pod) -> Vec<u64> {
     hashes
 }
 
-fn ports(pod: &Pod) -> Vec<HostPort> {
+fn host_ports(pod: &Pod) -> Vec<HostPort> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
     let host_ports = ports.filter_map(|port| {

@@ -15,13 +15,14 @@ use crate::resource::cache::pods::EPHEMERAL_STORAGE;
 use crate::resource::cache::taints::{NOT_READY, UNSCHEDULABLE, taints, tolerates};
 use crate::resource::schema::quantity::Quantity;
 
-/// A pod to place, with what it uses.
+/// A pod to place, with everything that the filters and scores need to know about the pod.
 #[derive(Clone, Copy)]
 pub(crate) struct PodInfo<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) demand: &'a Demand,
     /// What the pod's PersistentVolumeClaims require of the node.
-    pub(super) needs: &'a VolumeNeeds<'a>,
+    pub(super) volume_needs: &'a VolumeNeeds<'a>,
+    /// The affinity and topology spread rules between this pod and other pods.
     pub(super) neighbours: &'a Neighbours<'a>,
 }
 
@@ -29,23 +30,31 @@ impl<'a> PodInfo<'a> {
     pub(super) fn of(
         pod: &'a Pod,
         demand: &'a Demand,
-        needs: &'a VolumeNeeds<'a>,
+        volume_needs: &'a VolumeNeeds<'a>,
         neighbours: &'a Neighbours<'a>,
     ) -> Self {
         Self {
             pod,
             demand,
-            needs,
+            volume_needs,
             neighbours,
         }
     }
 }
 
+/// A filter returns its reasons for rejecting the node, or an empty list if it accepts the node.
 type Filter = fn(PodInfo<'_>, &Node, &NodeState) -> Vec<Reason>;
 
-/// The filters, in Kubernetes' order. The filter `eviction` exists only in Kagero.
+/// The filters, in Kubernetes' order. The filter `termination_notice` exists only in Kagero.
 const FILTERS: [Filter; 8] = [
-    cordon, readiness, taint, eviction, selection, ports, resources, volumes,
+    cordon,
+    readiness,
+    taint,
+    termination_notice,
+    node_affinity,
+    ports,
+    resources,
+    volumes,
 ];
 
 /// Returns the reasons why the node cannot run the pod now. The list is empty if the node can run the pod. Returns
@@ -55,7 +64,7 @@ pub(crate) fn rejections(pod_info: PodInfo<'_>, state: &NodeState) -> Option<Vec
     let mut reasons = run_filters(pod_info, node, state);
     if reasons.is_empty() {
         let neighbours = pod_info.neighbours;
-        let own_reason = neighbours.rejection(node);
+        let own_reason = neighbours.rejection_by_own_rules(node);
         reasons.extend(own_reason.or_else(|| neighbours.rejection_by_others(node)));
     }
     Some(reasons)
@@ -71,7 +80,7 @@ pub(super) fn may_fit(pod_info: PodInfo<'_>, state: &NodeState) -> bool {
     })
 }
 
-/// The reasons of the first filter that refuses the node.
+/// The reasons of the first filter that rejects the node.
 fn run_filters(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
     let reasons = FILTERS.iter().map(|filter| filter(pod_info, node, state));
     reasons
@@ -81,8 +90,8 @@ fn run_filters(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Rea
 }
 
 fn cordon(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    let cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
-    if cordoned && !tolerates(pod_info.pod, &no_schedule(UNSCHEDULABLE)) {
+    let is_cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
+    if is_cordoned && !tolerates(pod_info.pod, &no_schedule_taint(UNSCHEDULABLE)) {
         return vec![Reason::Unschedulable];
     }
     Vec::new()
@@ -90,41 +99,41 @@ fn cordon(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
 
 /// A node that is not ready counts as tainted, because the node lifecycle controller will soon add the taint.
 fn readiness(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
-    if state.ready {
+    if state.is_ready {
         return Vec::new();
     }
-    let taint = no_schedule(NOT_READY);
-    untolerated(pod_info.pod, &taint).into_iter().collect()
+    let taint = no_schedule_taint(NOT_READY);
+    taint_rejection(pod_info.pod, &taint).into_iter().collect()
 }
 
 fn taint(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    let blocking = taints(node)
+    let blocking_taints = taints(node)
         .iter()
         .filter(|t| matches!(t.effect.as_str(), "NoSchedule" | "NoExecute"));
-    let mut reasons = blocking.filter_map(|t| untolerated(pod_info.pod, t));
+    let mut reasons = blocking_taints.filter_map(|t| taint_rejection(pod_info.pod, t));
     reasons.next().into_iter().collect()
 }
 
 /// Rejects a node whose machine has a termination notice (the machine will soon be shut down), if the pod has a
-/// controller. On that node, the pod would be replaced at once, again and again. Tolerations do not prevent this.
-fn eviction(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
-    if state.evicting && pod_info.demand.owner.is_some() {
-        return vec![Reason::Evicting];
+/// controller. On that node, the pod would be replaced at once, again and again. This filter ignores tolerations.
+fn termination_notice(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
+    if state.has_termination_notice && pod_info.demand.owner.is_some() {
+        return vec![Reason::TerminationNotice];
     }
     Vec::new()
 }
 
-fn selection(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
+fn node_affinity(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
     if affinity::matches_node(pod_info.pod, node) {
         return Vec::new();
     }
-    vec![Reason::Affinity]
+    vec![Reason::NodeAffinity]
 }
 
 fn ports(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     let mut host_ports = pod_info.demand.ports.iter();
     if host_ports.any(|port| state.is_port_taken(port)) {
-        return vec![Reason::Ports];
+        return vec![Reason::HostPortInUse];
     }
     Vec::new()
 }
@@ -142,7 +151,7 @@ fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reaso
         requested > 0 && used + u128::from(requested) > u128::from(max)
     };
     let mut reasons = Vec::new();
-    if state.pods + 1 > state.pods_max {
+    if state.pod_count + 1 > state.pods_max {
         reasons.push(Reason::TooManyPods);
     }
     if exceeds(cpu_millis, state.cpu_millis, state.cpu_millis_max) {
@@ -168,10 +177,10 @@ fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reaso
 }
 
 fn volumes(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    pod_info.needs.rejection(node).into_iter().collect()
+    pod_info.volume_needs.rejection(node).into_iter().collect()
 }
 
-fn no_schedule(key: &str) -> Taint {
+fn no_schedule_taint(key: &str) -> Taint {
     Taint {
         key: key.into(),
         effect: "NoSchedule".into(),
@@ -179,7 +188,8 @@ fn no_schedule(key: &str) -> Taint {
     }
 }
 
-fn untolerated(pod: &Pod, taint: &Taint) -> Option<Reason> {
+/// The reason for rejecting a node with this taint; `None` if the pod tolerates the taint.
+fn taint_rejection(pod: &Pod, taint: &Taint) -> Option<Reason> {
     (!tolerates(pod, taint)).then(|| Reason::Untolerated {
         key: taint.key.clone(),
         value: taint.value.clone().unwrap_or_default(),

@@ -1,7 +1,7 @@
 //! The scheduler, as a pure function. It chooses a node for each pending pod, or explains why the pod fits on no node.
 //!
-//! The input is an immutable [`Cluster`], and the output is a [`Plan`]. Each binding is checked again when it is
-//! written.
+//! The input is an immutable [`Cluster`], and the output is a [`Plan`]. The cluster may change in the meantime, so each
+//! binding is checked again when it is written to the store.
 
 mod affinity;
 mod candidates;

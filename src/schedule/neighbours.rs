@@ -36,10 +36,12 @@ pub(super) struct Neighbours<'a> {
     rules: Vec<Rule<'a>>,
     /// The number of pods whose required anti-affinity selects this pod, by topology key and domain.
     anti_affinity_counts: DomainSums,
-    /// The summed weights of the other affinity terms of bound pods that select this pod, by topology key and domain.
+    /// The summed weights of the bound pods' terms that select this pod, by topology key and domain. Required
+    /// anti-affinity terms are not included.
     affinity_weights: DomainSums,
 }
 
+/// Maps a topology key and a domain to a sum.
 type DomainSums = BTreeMap<String, BTreeMap<String, i64>>;
 
 /// A subset of a pod's rules.
@@ -54,21 +56,22 @@ pub(super) enum RuleScope {
 
 /// One affinity term, anti-affinity term or topology spread constraint of the pod.
 struct Rule<'a> {
-    key: &'a str,
+    topology_key: &'a str,
     /// The index of the rule's topology in the [`TopologyMap`].
     topology: usize,
     /// Whether the rule belongs to [`RuleScope::Group`].
-    is_wide: bool,
+    is_group_rule: bool,
     kind: RuleKind<'a>,
     /// Whether the rule selects the pod itself.
     selects_itself: bool,
     /// Whether placing a pod of this class increases `tally`.
-    counts_itself: bool,
+    counts_own_class: bool,
     /// The number of selected pods in each domain.
     tally: Tally,
-    /// The number of this class's pods that were placed in each domain. The placed pods have the same rule as the next
-    /// pod, so their rule also selects the next pod.
-    placed: BTreeMap<usize, i64>,
+    /// The number of this class's pods that were placed in each domain. They are counted only if `selects_itself` is
+    /// true. Each placed pod then has a copy of this rule that selects the next pod, which affects the cost of the
+    /// domain.
+    placed_per_domain: BTreeMap<usize, i64>,
 }
 
 enum RuleKind<'a> {
@@ -80,7 +83,7 @@ struct Spread<'a> {
     constraint: &'a TopologySpreadConstraint,
     selector: Option<LabelSelector>,
     /// Whether `whenUnsatisfiable` is `DoNotSchedule`.
-    required: bool,
+    is_required: bool,
 }
 
 impl RuleKind<'_> {
@@ -95,7 +98,10 @@ impl RuleKind<'_> {
     fn selector(&self) -> Option<&LabelSelector> {
         match self {
             Self::Term(term) => term.selector.as_ref(),
-            Self::Spread(spread) => spread.selector.as_ref().filter(|one| !is_empty(one)),
+            Self::Spread(spread) => spread
+                .selector
+                .as_ref()
+                .filter(|selector| !is_empty(selector)),
         }
     }
 
@@ -119,11 +125,11 @@ impl<'a> Neighbours<'a> {
         let mut rules = rules(pod, traits, cache);
         let queries = rules
             .iter()
-            .map(|rule| (rule.key, rule.kind.node_inclusion()));
-        let (topology_map, mut work) = topology_maps.find(cluster, pod, queries.collect());
+            .map(|rule| (rule.topology_key, rule.kind.node_inclusion()));
+        let (topology_map, mut work) = topology_maps.get_or_build(cluster, pod, queries.collect());
         for rule in &mut rules {
-            rule.topology = topology_map.topology(rule.key);
-            rule.is_wide = topology_map.is_wide(rule.topology);
+            rule.topology = topology_map.topology_index(rule.topology_key);
+            rule.is_group_rule = topology_map.is_wide(rule.topology);
             rule.tally =
                 Tally::new(topology_map.zero_counts(rule.topology, rule.kind.node_inclusion()));
         }
@@ -136,7 +142,7 @@ impl<'a> Neighbours<'a> {
             affinity_weights: DomainSums::new(),
         };
         for index in neighbours.matching_rules(traits) {
-            neighbours.rules[index].counts_itself = true;
+            neighbours.rules[index].counts_own_class = true;
         }
         for (term, pods_per_node) in cluster.pod_index.terms_selecting(traits) {
             work += 1;
@@ -153,7 +159,7 @@ impl<'a> Neighbours<'a> {
             .iter()
             .filter_map(|rule| rule.kind.selector().cloned())
             .collect();
-        for (other, pods_per_node) in cluster.pod_index.with_labels(selectors.iter()) {
+        for (other, pods_per_node) in cluster.pod_index.traits_for_selectors(selectors.iter()) {
             work += 1;
             let matching_rules = neighbours.matching_rules(other);
             if !matching_rules.is_empty() {
@@ -169,6 +175,7 @@ impl<'a> Neighbours<'a> {
         &self.topology_map
     }
 
+    /// Records that `pods` pods on `node` have a term that selects the pending pod.
     fn add_bound_pod_term(&mut self, term: &Term, node: Option<&Node>, pods: i64) {
         let Some(value) = node.and_then(|node| label(node, &term.topology_key)) else {
             return;
@@ -225,7 +232,7 @@ impl<'a> Neighbours<'a> {
             if let Some(domain) = self.topology_map.domain(rule.topology, node)
                 && self
                     .topology_map
-                    .is_included(rule.kind.node_inclusion(), node)
+                    .is_eligible(rule.kind.node_inclusion(), node)
             {
                 rule.tally.add(domain, pods);
             }
@@ -239,7 +246,7 @@ impl<'a> Neighbours<'a> {
         }
         let rules = self.rules.iter().enumerate();
         let matching_rules: Vec<usize> = rules
-            .filter(|(_, rule)| rule.counts_itself)
+            .filter(|(_, rule)| rule.counts_own_class)
             .map(|(index, _)| index)
             .collect();
         self.count_pods(&matching_rules, node, 1);
@@ -248,13 +255,13 @@ impl<'a> Neighbours<'a> {
         };
         for rule in self.rules.iter_mut().filter(|rule| rule.selects_itself) {
             if let Some(domain) = self.topology_map.domain(rule.topology, node) {
-                *rule.placed.entry(domain).or_default() += 1;
+                *rule.placed_per_domain.entry(domain).or_default() += 1;
             }
         }
     }
 
-    /// Records that another pod was added to this node (`pods` is 1) or removed from it (-1).
-    pub(super) fn on_change(&mut self, other: &PodTraits, node: &Node, pods: i64) {
+    /// Records that another pod was added to this node (`pods` is 1) or removed from this node (`pods` is -1).
+    pub(super) fn on_pod_added_or_removed(&mut self, other: &PodTraits, node: &Node, pods: i64) {
         for term in &other.terms {
             if term.selects_pod(self.traits, self.cache) {
                 self.add_bound_pod_term(term, Some(node), pods);
@@ -285,7 +292,7 @@ impl<'a> Neighbours<'a> {
     }
 
     /// Returns the reason if the pod's own rules reject this node now.
-    pub(super) fn rejection(&self, node: &Node) -> Option<Reason> {
+    pub(super) fn rejection_by_own_rules(&self, node: &Node) -> Option<Reason> {
         if self.rules.is_empty() {
             return None;
         }
@@ -294,17 +301,17 @@ impl<'a> Neighbours<'a> {
             .name
             .as_deref()
             .and_then(|name| self.topology_map.find(name));
-        self.rejection_by_rules(RuleScope::All, node?)
+        self.rejection_in_scope(RuleScope::All, node?)
     }
 
-    /// Returns the reason if the pod's own rules in `scope` reject this node now.
-    pub(super) fn rejection_by_rules(&self, scope: RuleScope, node: usize) -> Option<Reason> {
+    /// Returns the reason if the pod's own rules in `scope` reject the node with this index now.
+    pub(super) fn rejection_in_scope(&self, scope: RuleScope, node: usize) -> Option<Reason> {
         let (mut lacks_neighbour, mut has_conflict) = (false, false);
         for rule in self.rules_in(scope) {
             let domain = self.topology_map.domain(rule.topology, node);
             let count = domain.and_then(|domain| rule.tally.get(domain));
             match &rule.kind {
-                RuleKind::Spread(spread) if spread.required => {
+                RuleKind::Spread(spread) if spread.is_required => {
                     let Some(count) = count else {
                         return Some(Reason::SpreadWithoutLabel);
                     };
@@ -324,7 +331,7 @@ impl<'a> Neighbours<'a> {
                 _ => {}
             }
         }
-        if lacks_neighbour && !self.is_first_of_its_kind() {
+        if lacks_neighbour && !self.is_first_matching_pod() {
             return Some(Reason::PodAffinity);
         }
         has_conflict.then_some(Reason::PodAntiAffinity)
@@ -334,8 +341,8 @@ impl<'a> Neighbours<'a> {
         let rules = self.rules.iter();
         rules.filter(move |rule| match scope {
             RuleScope::All => true,
-            RuleScope::Group => rule.is_wide,
-            RuleScope::Node => !rule.is_wide,
+            RuleScope::Group => rule.is_group_rule,
+            RuleScope::Node => !rule.is_group_rule,
         })
     }
 
@@ -349,24 +356,24 @@ impl<'a> Neighbours<'a> {
             };
             let domain = self.topology_map.domain(rule.topology, node)?;
             let needed = rule.min_needed_for(spread, rule.tally.get(domain)?);
-            (!rule.is_wide && spread.required && needed > rule.min_count(spread))
+            (!rule.is_group_rule && spread.is_required && needed > rule.min_count(spread))
                 .then_some((index, needed))
         });
         conditions.next()
     }
 
-    /// How many pods the emptiest domain has now, for each required topology spread constraint.
+    /// For each required topology spread constraint, returns (index of the rule, pod count of its emptiest domain).
     pub(super) fn min_counts(&self) -> impl Iterator<Item = (usize, i64)> {
         let rules = self.rules.iter().enumerate();
         rules.filter_map(|(index, rule)| match &rule.kind {
-            RuleKind::Spread(spread) if spread.required => Some((index, rule.min_count(spread))),
+            RuleKind::Spread(spread) if spread.is_required => Some((index, rule.min_count(spread))),
             _ => None,
         })
     }
 
     /// Whether the pod's required affinity selects the pod itself, and no matching pod has a node yet. Such a pod needs
-    /// no neighbour, because otherwise no pod of its kind could ever start.
-    fn is_first_of_its_kind(&self) -> bool {
+    /// no neighbour, because otherwise none of the matching pods could ever start.
+    fn is_first_matching_pod(&self) -> bool {
         let mut affinity_rules = self
             .rules
             .iter()
@@ -384,40 +391,42 @@ impl<'a> Neighbours<'a> {
 
     /// The costs that the pod's own preferences give to a node, as `[affinity cost, topology spread cost]`.
     pub(super) fn cost(&self, scope: RuleScope, node: usize) -> [i64; 2] {
-        let mut cost = [0, 0];
+        let (mut affinity_cost, mut spread_cost) = (0, 0);
         for rule in self.rules_in(scope) {
             let domain = self.topology_map.domain(rule.topology, node);
             let count = domain.and_then(|domain| rule.tally.get(domain));
-            let placed = domain
-                .and_then(|domain| rule.placed.get(&domain))
+            let placed_count = domain
+                .and_then(|domain| rule.placed_per_domain.get(&domain))
                 .copied()
                 .unwrap_or(0);
             match &rule.kind {
-                RuleKind::Spread(spread) if !spread.required => {
-                    cost[1] += count.unwrap_or(MISSING_LABEL_COST);
+                RuleKind::Spread(spread) if !spread.is_required => {
+                    spread_cost += count.unwrap_or(MISSING_LABEL_COST);
                 }
                 kind => match kind.term_kind() {
                     Some(TermKind::Prefer(weight)) => {
-                        cost[0] -= weight * (count.unwrap_or(0) + placed);
+                        affinity_cost -= weight * (count.unwrap_or(0) + placed_count);
                     }
-                    Some(TermKind::Affinity) => cost[0] -= HARD_AFFINITY_WEIGHT * placed,
+                    Some(TermKind::Affinity) => {
+                        affinity_cost -= HARD_AFFINITY_WEIGHT * placed_count
+                    }
                     _ => {}
                 },
             }
         }
-        cost
+        [affinity_cost, spread_cost]
     }
 
     /// Whether a preferred affinity makes this node better than other nodes of its group.
     pub(super) fn attracts(&self, node: usize) -> bool {
         let mut rules = self.rules_in(RuleScope::Node);
         rules.any(|rule| {
-            let attracts =
+            let is_preferred_affinity =
                 matches!(rule.kind.term_kind(), Some(TermKind::Prefer(weight)) if weight > 0);
             let domain = self
                 .topology_map
                 .domain(rule.topology, node)
-                .filter(|_| attracts);
+                .filter(|_| is_preferred_affinity);
             domain
                 .and_then(|domain| rule.tally.get(domain))
                 .is_some_and(|pods| pods > 0)
@@ -426,11 +435,12 @@ impl<'a> Neighbours<'a> {
 }
 
 impl Rule<'_> {
-    /// How many pods the emptiest domain has.
+    /// How many pods the emptiest domain has. As in Kubernetes, the result is 0 if there are fewer domains than
+    /// `minDomains`.
     fn min_count(&self, spread: &Spread<'_>) -> i64 {
         let min_domains = spread.constraint.min_domains.unwrap_or(1);
-        let has_enough_domains =
-            i64::try_from(self.tally.domains()).is_ok_and(|n| n >= min_domains.into());
+        let has_enough_domains = i64::try_from(self.tally.eligible_domain_count())
+            .is_ok_and(|n| n >= min_domains.into());
         if has_enough_domains {
             self.tally.min_count()
         } else {
@@ -446,15 +456,15 @@ impl Rule<'_> {
 
 /// The pod's rules about other pods, with all counts still empty.
 fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>> {
-    let rule = |key, kind, selects_itself| Rule {
-        key,
+    let rule = |topology_key, kind, selects_itself| Rule {
+        topology_key,
         topology: 0,
-        is_wide: false,
+        is_group_rule: false,
         kind,
         selects_itself,
-        counts_itself: false,
+        counts_own_class: false,
         tally: Tally::default(),
-        placed: BTreeMap::new(),
+        placed_per_domain: BTreeMap::new(),
     };
     let terms = traits.terms.iter();
     let terms = terms.map(|term| {
@@ -477,7 +487,7 @@ fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>
         let selects_itself = selector.as_ref().is_some_and(|s| selects(s, Some(labels)));
         let spread = Spread {
             selector,
-            required: constraint.when_unsatisfiable != "ScheduleAnyway",
+            is_required: constraint.when_unsatisfiable != "ScheduleAnyway",
             constraint,
         };
         rule(

@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use k8s_openapi::api::core::v1::Node;
 
 use super::demand::{Demand, HostPort};
-use crate::resource::cache::nodes::{eviction, is_ready};
+use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::resource::schema::quantity::Quantity;
 
 /// The maximum number of pods on a node that does not report a limit. This is Kubernetes' default.
@@ -20,30 +20,31 @@ const IMAGES_MAX: usize = 50;
 pub(crate) struct NodeState {
     /// `None` if pods are bound to this node name, but the Node object does not exist.
     pub(crate) node: Option<Arc<Node>>,
-    pub(crate) ready: bool,
+    pub(crate) is_ready: bool,
     /// Whether the node's machine has a termination notice, which means that the machine will soon be shut down.
-    pub(crate) evicting: bool,
+    pub(crate) has_termination_notice: bool,
     pub(crate) cpu_millis_max: u64,
     pub(crate) memory_bytes_max: u64,
     pub(crate) pods_max: u64,
-    /// This field and the next three are sums over the node's pods. They are `u128` to avoid overflow, because a client
-    /// may bypass the scheduler and bind any number of pods to the node.
+    /// The requested CPU. This field and the next three are sums over the node's pods. They are `u128` to avoid
+    /// overflow, because a client may bypass the scheduler and bind any number of pods to the node.
     pub(crate) cpu_millis: u128,
     pub(crate) memory_bytes: u128,
+    /// The `scored_` fields are used to rank nodes. They count a default amount for each pod that has no request.
     pub(crate) scored_cpu_millis: u128,
     pub(crate) scored_memory_bytes: u128,
-    pub(crate) pods: u64,
+    pub(crate) pod_count: u64,
     /// Ephemeral storage, huge pages and devices in use, by resource name.
     pub(crate) other_resources: OrdMap<String, u128>,
     /// Host ports in use, with the number of pods that use each.
     ports: OrdMap<HostPort, u32>,
     /// The number of pods on this node per controller, by the controller's UID.
-    pub(crate) owners: OrdMap<String, u32>,
+    pub(crate) pods_per_owner: OrdMap<String, u32>,
     /// The hashes of the images that pods used on this node most recently, newest last. A pod starts faster on a node
     /// that already has the pod's image.
     pub(super) images: Arc<[u64]>,
     /// The number of pods on this node per priority.
-    pub(super) priorities: OrdMap<i32, u32>,
+    pub(super) pods_per_priority: OrdMap<i32, u32>,
 }
 
 impl NodeState {
@@ -52,19 +53,19 @@ impl NodeState {
         self.cpu_millis_max = amount("cpu").map_or(0, Quantity::millis);
         self.memory_bytes_max = amount("memory").map_or(0, Quantity::value);
         self.pods_max = amount("pods").map_or(PODS_MAX_DEFAULT, Quantity::value);
-        self.ready = node.as_deref().is_some_and(is_ready);
-        self.evicting = node.as_deref().and_then(eviction).is_some();
+        self.is_ready = node.as_deref().is_some_and(is_ready);
+        self.has_termination_notice = node.as_deref().and_then(termination_notice_of).is_some();
         self.node = node;
     }
 
     pub(super) fn add(&mut self, demand: &Demand) {
         self.remember_images(&demand.images);
-        *self.priorities.entry(demand.priority).or_default() += 1;
+        *self.pods_per_priority.entry(demand.priority).or_default() += 1;
         self.cpu_millis += u128::from(demand.cpu_millis);
         self.memory_bytes += u128::from(demand.memory_bytes);
         self.scored_cpu_millis += u128::from(demand.scored_cpu_millis);
         self.scored_memory_bytes += u128::from(demand.scored_memory_bytes);
-        self.pods += 1;
+        self.pod_count += 1;
         for (name, amount) in &demand.other_resources {
             *self.other_resources.entry(name.clone()).or_default() += u128::from(*amount);
         }
@@ -72,17 +73,17 @@ impl NodeState {
             *self.ports.entry(port.clone()).or_default() += 1;
         }
         if let Some(owner) = &demand.owner {
-            *self.owners.entry(owner.clone()).or_default() += 1;
+            *self.pods_per_owner.entry(owner.clone()).or_default() += 1;
         }
     }
 
     /// Records that pods with these images ran here.
     pub(super) fn remember_images(&mut self, images: &[u64]) {
-        let added = images.iter().filter(|image| !self.images.contains(image));
-        let added: Vec<u64> = added.copied().collect();
-        if !added.is_empty() {
-            let excess = (self.images.len() + added.len()).saturating_sub(IMAGES_MAX);
-            let all_images = self.images.iter().copied().chain(added);
+        let new_images = images.iter().filter(|image| !self.images.contains(image));
+        let new_images: Vec<u64> = new_images.copied().collect();
+        if !new_images.is_empty() {
+            let excess = (self.images.len() + new_images.len()).saturating_sub(IMAGES_MAX);
+            let all_images = self.images.iter().copied().chain(new_images);
             self.images = all_images.skip(excess).collect();
         }
     }
@@ -96,23 +97,28 @@ impl NodeState {
         if *host_port != wildcard {
             return self.ports.contains_key(host_port) || self.ports.contains_key(&wildcard);
         }
-        let first = self.ports.range(wildcard..).next();
-        first.is_some_and(|(port, _)| {
+        // The wildcard sorts directly before all entries with the same port and protocol.
+        let next_entry = self.ports.range(wildcard..).next();
+        next_entry.is_some_and(|(port, _)| {
             (port.port, &port.protocol) == (host_port.port, &host_port.protocol)
         })
     }
 
     pub(super) fn subtract(&mut self, demand: &Demand) {
-        assert!(self.pods > 0, "the node has no pod to subtract");
-        let pod_count = self.priorities.remove(&demand.priority).unwrap_or_default();
+        assert!(self.pod_count > 0, "the node has no pod to subtract");
+        let pod_count = self
+            .pods_per_priority
+            .remove(&demand.priority)
+            .unwrap_or_default();
         if pod_count > 1 {
-            self.priorities.insert(demand.priority, pod_count - 1);
+            self.pods_per_priority
+                .insert(demand.priority, pod_count - 1);
         }
         self.cpu_millis -= u128::from(demand.cpu_millis);
         self.memory_bytes -= u128::from(demand.memory_bytes);
         self.scored_cpu_millis -= u128::from(demand.scored_cpu_millis);
         self.scored_memory_bytes -= u128::from(demand.scored_memory_bytes);
-        self.pods -= 1;
+        self.pod_count -= 1;
         for (name, amount) in &demand.other_resources {
             let used = self.other_resources.remove(name).unwrap_or_default();
             let remaining = used - u128::from(*amount);
@@ -128,17 +134,19 @@ impl NodeState {
         }
         if let Some(owner) = &demand.owner {
             let remaining = self
-                .owners
+                .pods_per_owner
                 .remove(owner)
                 .unwrap_or_default()
                 .saturating_sub(1);
             if remaining > 0 {
-                self.owners.insert(owner.clone(), remaining);
+                self.pods_per_owner.insert(owner.clone(), remaining);
             }
         }
     }
 }
 
+/// The amount of the resource `name` that the node offers to pods. If the node reports no `allocatable`, its `capacity`
+/// is used.
 pub(crate) fn allocatable(node: Option<&Node>, name: &str) -> Option<Quantity> {
     let status = node?.status.as_ref()?;
     let amounts = status.allocatable.as_ref().or(status.capacity.as_ref())?;

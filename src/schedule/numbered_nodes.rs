@@ -27,7 +27,7 @@ impl NumberedNodes {
     }
 
     /// Drops the cached state of a node that is about to change.
-    pub(super) fn forget(&mut self, name: &str) {
+    pub(super) fn invalidate(&mut self, name: &str) {
         if let Some(node) = find(&self.names, name) {
             self.states[node] = None;
         }
@@ -43,7 +43,9 @@ impl NumberedNodes {
     }
 }
 
-/// The index of a node.
+/// The index of `name` in the sorted list `names`.
 pub(super) fn find(names: &[Arc<str>], name: &str) -> Option<usize> {
-    names.binary_search_by(|known| (**known).cmp(name)).ok()
+    names
+        .binary_search_by(|other_name| (**other_name).cmp(name))
+        .ok()
 }

@@ -18,7 +18,7 @@ pub struct Binding {
 /// `awaiting_volumes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Pods that have a node, in the order in which they were placed.
+    /// Pods for which a node was chosen, in the order in which they were placed.
     pub bindings: Vec<Binding>,
     /// Pods that fit on no node, each with a message that gives the reason.
     pub unschedulable: Vec<(ObjectKey, String)>,
@@ -26,8 +26,8 @@ pub struct Plan {
     pub postponed: Vec<ObjectKey>,
     /// Pods that can be bound only when their volumes exist.
     pub awaiting_volumes: Vec<ObjectKey>,
-    /// Claims that need a volume, each with the node that was selected for the volume.
-    pub selections: BTreeMap<ObjectKey, String>,
+    /// PersistentVolumeClaims that need a volume, each with the node that was selected for the volume.
+    pub selected_nodes: BTreeMap<ObjectKey, String>,
     /// The preemptions for some of the pods that fit on no node.
     pub preemptions: Vec<Preemption>,
 }

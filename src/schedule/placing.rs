@@ -17,7 +17,7 @@ use super::demand::Demand;
 use super::filters::{PodInfo, rejections};
 use super::neighbours::Neighbours;
 use super::outcome::{Binding, Plan};
-use super::preemption::{Budgets, Preemptor};
+use super::preemption::{DisruptionBudgets, Preemptor};
 use super::reason::Reason;
 use super::storage::VolumeNeeds;
 use super::topology_map::TopologyMaps;
@@ -34,23 +34,23 @@ const PREEMPTIONS_MAX: usize = 10;
 
 /// The search state that all classes of one plan share.
 pub(super) struct SearchState<'a> {
-    pub(super) budgets: Budgets,
+    pub(super) budgets: DisruptionBudgets,
     /// How many times a node was checked so far. A check for a complex pod counts as several.
     pub(super) checks: usize,
     pub(super) topology_maps: TopologyMaps<'a>,
     /// The minimum number of feasible nodes to compare.
-    compared_min: usize,
+    nodes_compared_min: usize,
     /// The position at which the next class starts its search, so that all nodes are considered equally often.
     offset: usize,
 }
 
 impl SearchState<'_> {
-    pub(super) fn new(compared_min: usize, entropy: &mut dyn RngCore) -> Self {
+    pub(super) fn new(nodes_compared_min: usize, entropy: &mut dyn RngCore) -> Self {
         Self {
-            budgets: Budgets::default(),
+            budgets: DisruptionBudgets::default(),
             checks: 0,
             topology_maps: TopologyMaps::default(),
-            compared_min,
+            nodes_compared_min,
             offset: entropy.next_u32() as usize,
         }
     }
@@ -59,14 +59,14 @@ impl SearchState<'_> {
     /// searched fully, because the best of a few hundred nodes is almost as good as the best of all nodes. If the
     /// compared nodes become full, the search continues with more nodes.
     pub(super) fn nodes_to_compare(&self, pods: usize) -> usize {
-        self.compared_min.saturating_add(2 * pods)
+        self.nodes_compared_min.saturating_add(2 * pods)
     }
 }
 
 /// Places the pods of a class, or records why they fit on no node.
 pub(super) fn place<'a>(
     cluster: &mut Cluster,
-    storage: &'a Cache,
+    cache: &'a Cache,
     class: &'a Class<'a>,
     search_state: &mut SearchState<'a>,
     entropy: &mut dyn RngCore,
@@ -81,9 +81,9 @@ pub(super) fn place<'a>(
         }
     };
     let (key, pod) = class.pods[0];
-    let is_used = |claim: &ObjectKey| cluster.is_claim_used(claim, key);
-    let needs = match VolumeNeeds::of(storage, is_used, key, pod) {
-        Ok(needs) => needs,
+    let is_claim_used = |claim: &ObjectKey| cluster.is_claim_used(claim, key);
+    let volume_needs = match VolumeNeeds::of(cache, is_claim_used, key, pod) {
+        Ok(volume_needs) => volume_needs,
         Err(why) => {
             let nodes = cluster.nodes.len();
             // A client can write a long message into a claim's status, and each waiting pod gets a copy.
@@ -93,41 +93,37 @@ pub(super) fn place<'a>(
             return plan.unschedulable.extend(failures);
         }
     };
-    if needs
+    // If this plan has already selected a node for one of the claims, the pods wait for that claim's volume.
+    if volume_needs
         .unbound_claims()
-        .any(|claim| plan.selections.contains_key(claim))
+        .any(|claim| plan.selected_nodes.contains_key(claim))
     {
         return plan.awaiting_volumes.extend(keys());
     }
     let traits = &class.traits[0];
-    let (neighbours, work) = Neighbours::of(
-        cluster,
-        storage,
-        pod,
-        traits,
-        &mut search_state.topology_maps,
-    );
+    let (neighbours, work) =
+        Neighbours::of(cluster, cache, pod, traits, &mut search_state.topology_maps);
     search_state.checks += work;
-    let placing = Placing {
+    let placer = ClassPlacer {
         class,
         demand,
-        needs: &needs,
+        volume_needs: &volume_needs,
         neighbours,
-        storage,
+        cache,
     };
-    placing.place(cluster, search_state, entropy, plan);
+    placer.place(cluster, search_state, entropy, plan);
 }
 
-/// A class that is being placed.
-struct Placing<'a> {
+/// Places the pods of one class.
+struct ClassPlacer<'a> {
     class: &'a Class<'a>,
     demand: &'a Arc<Demand>,
-    needs: &'a VolumeNeeds<'a>,
+    volume_needs: &'a VolumeNeeds<'a>,
     neighbours: Neighbours<'a>,
-    storage: &'a Cache,
+    cache: &'a Cache,
 }
 
-impl Placing<'_> {
+impl ClassPlacer<'_> {
     /// Places one pod after the other.
     fn place(
         mut self,
@@ -146,13 +142,13 @@ impl Placing<'_> {
                 entropy,
                 checks: &mut search_state.checks,
             };
-            let feasible = candidates.get_or_insert_with(|| {
+            let class_candidates = candidates.get_or_insert_with(|| {
                 Candidates::new(&mut search, nodes_min, search_state.offset)
             });
-            let best = feasible.pop(&mut search);
-            search_state.offset = feasible.next_offset();
-            if let Some(best) = best {
-                if !self.assign_node(index, &best, cluster, plan) {
+            let best_node = class_candidates.pop(&mut search);
+            search_state.offset = class_candidates.next_offset();
+            if let Some(best_node) = best_node {
+                if !self.assign_node(index, &best_node, cluster, plan) {
                     return;
                 }
                 let mut search = Search {
@@ -161,12 +157,12 @@ impl Placing<'_> {
                     entropy,
                     checks: &mut search_state.checks,
                 };
-                feasible.on_placed(&best, &mut search);
+                class_candidates.on_placed(&best_node, &mut search);
             } else {
                 if !self.try_preemption(index, cluster, &mut search_state.budgets, entropy, plan) {
                     return;
                 }
-                // All nodes have to be checked again.
+                // The preemption has removed pods, so all nodes have to be checked again.
                 candidates = None;
             }
         }
@@ -174,7 +170,7 @@ impl Placing<'_> {
 
     fn pod_info(&self) -> PodInfo<'_> {
         let pod = &self.class.pods[0].1;
-        PodInfo::of(pod, self.demand, self.needs, &self.neighbours)
+        PodInfo::of(pod, self.demand, self.volume_needs, &self.neighbours)
     }
 
     /// The keys of the class's pods that come after the pod at `index`.
@@ -194,20 +190,20 @@ impl Placing<'_> {
         self.neighbours.on_placed(node);
     }
 
-    /// Assigns the node `best` to the pod at `index`. Returns whether this plan can also place the class's next pod.
+    /// Assigns `best_node` to the pod at `index`. Returns whether this plan can also place the class's next pod.
     fn assign_node(
         &mut self,
         index: usize,
-        best: &str,
+        best_node: &str,
         cluster: &mut Cluster,
         plan: &mut Plan,
     ) -> bool {
         let key = &self.class.pods[index].0;
-        self.count_on_node(index, best, cluster);
-        if self.needs.unbound_claims().next().is_some() {
-            let claims = self.needs.claims_without_node().cloned();
-            plan.selections
-                .extend(claims.map(|claim| (claim, best.to_owned())));
+        self.count_on_node(index, best_node, cluster);
+        if self.volume_needs.unbound_claims().next().is_some() {
+            let claims = self.volume_needs.claims_without_node().cloned();
+            plan.selected_nodes
+                .extend(claims.map(|claim| (claim, best_node.to_owned())));
             plan.awaiting_volumes.push(key.clone());
             // The remaining pods of the class use the same claims.
             plan.awaiting_volumes.extend(self.keys_after(index));
@@ -215,9 +211,9 @@ impl Placing<'_> {
         }
         plan.bindings.push(Binding {
             pod: key.clone(),
-            node: best.to_owned(),
+            node: best_node.to_owned(),
         });
-        if self.needs.is_exclusive {
+        if self.volume_needs.has_exclusive_claim {
             // Only one pod may use the claim. The next plan will see that the claim is in use, and reject the other
             // pods.
             plan.postponed.extend(self.keys_after(index));
@@ -227,26 +223,26 @@ impl Placing<'_> {
     }
 
     /// Handles a pod that fits on no node: records the reason, and looks for lower-priority pods to preempt. Returns
-    /// whether the following pods can be placed.
+    /// whether this plan can also place the class's next pod.
     fn try_preemption(
         &mut self,
         index: usize,
         cluster: &mut Cluster,
-        budgets: &mut Budgets,
+        budgets: &mut DisruptionBudgets,
         entropy: &mut dyn RngCore,
         plan: &mut Plan,
     ) -> bool {
         let (key, pod) = self.class.pods[index];
-        let why = explain(self.pod_info(), cluster);
+        let why = unschedulable_message(self.pod_info(), cluster);
         let preemptor = Preemptor {
             key,
             pod,
             demand: self.demand,
-            needs: self.needs,
+            volume_needs: self.volume_needs,
             neighbours: &mut self.neighbours,
         };
-        let found = preemptor.search(cluster, self.storage, budgets, entropy);
-        let Some(preemption) = found else {
+        let preemption = preemptor.search(cluster, self.cache, budgets, entropy);
+        let Some(preemption) = preemption else {
             let keys = self.class.pods[index..].iter().map(|(key, _)| key.clone());
             plan.unschedulable
                 .extend(keys.map(|key| (key, why.clone())));
@@ -260,9 +256,9 @@ impl Placing<'_> {
             let node = node.and_then(|state| state.node.clone());
             let placement = cluster.placed_on(victim, &preemption.node);
             if let Some((node, (_, traits))) = node.zip(placement) {
-                self.neighbours.on_change(&traits, &node, -1);
+                self.neighbours.on_pod_added_or_removed(&traits, &node, -1);
             }
-            cluster.forget(victim);
+            cluster.remove_pod(victim);
         }
         self.count_on_node(index, &preemption.node, cluster);
         plan.preemptions.push(preemption);
@@ -276,7 +272,7 @@ impl Placing<'_> {
 
 /// Builds the message for a pod that fits on no node. For example:
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {a: b}.`
-fn explain(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
+fn unschedulable_message(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
     let node_reasons = cluster.nodes.values();
     let node_reasons: Vec<_> = node_reasons
         .filter_map(|s| rejections(pod_info, s))
@@ -291,7 +287,10 @@ fn explain(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, nodes)| Reverse(*nodes));
     let omitted = counts.split_off(counts.len().min(REASONS_MAX));
-    let mut reasons: Vec<_> = counts.iter().map(|(r, n)| format!("{n} {r}")).collect();
+    let mut reasons: Vec<_> = counts
+        .iter()
+        .map(|(reason, count)| format!("{count} {reason}"))
+        .collect();
     reasons.sort();
     if !omitted.is_empty() {
         reasons.push(format!("and {} other reasons", omitted.len()));

@@ -38,25 +38,25 @@ pub(super) fn plan_with_nodes_min(
     entropy: &mut dyn RngCore,
 ) -> Plan {
     let mut cluster = cluster.with_numbered_nodes();
-    // Clone only the cache. If a second clone of the cluster existed, placing a pod would have to copy the shared
-    // nodes.
-    let storage = cluster.storage.clone();
+    // `place` reads the cache while it changes the cluster, so it needs a clone of the cache. A clone of the whole
+    // cluster would be slower, because each changed node would then have to be copied.
+    let cache = cluster.cache.clone();
     let mut plan = Plan::default();
     let mut reservations = Reservations::of(&cluster);
     let has_single_pod_rules = cluster.pod_index.has_single_pod_rules();
     let classes = classes(pending, has_single_pod_rules, &mut plan.postponed);
     let mut search_state = SearchState::new(nodes_min, entropy);
     for class in &classes {
-        let nodes = search_state
+        let node_count = search_state
             .nodes_to_compare(class.pods.len())
             .min(cluster.nodes.len());
-        let class_checks = nodes * check_cost(&class.pods[0].1);
+        let class_checks = node_count * check_cost(&class.pods[0].1);
         // The first class is always considered.
         if search_state.checks == 0 || search_state.checks + class_checks <= CHECKS_MAX {
             reservations.begin_class(&mut cluster, class);
             place(
                 &mut cluster,
-                &storage,
+                &cache,
                 class,
                 &mut search_state,
                 entropy,
@@ -75,22 +75,22 @@ pub(super) fn plan_with_nodes_min(
 /// lower priority cannot use the reserved capacity.
 struct Reservations {
     /// Pods whose capacity is not reserved yet, as (priority, pod, nominated node). The lowest priority comes first.
-    deferred: Vec<(i32, ObjectKey, String)>,
+    unreserved: Vec<(i32, ObjectKey, String)>,
     /// Pods that are already counted on their nominated nodes.
-    active: BTreeMap<ObjectKey, String>,
+    reserved: BTreeMap<ObjectKey, String>,
 }
 
 impl Reservations {
     fn of(cluster: &Cluster) -> Self {
-        let nominated = cluster.nominated().filter_map(|(key, node)| {
-            let pod = cluster.storage.get::<Pod>(key)?;
+        let nominated_pods = cluster.nominated_pods().filter_map(|(key, node)| {
+            let pod = cluster.cache.get::<Pod>(key)?;
             Some((priority(pod), key.clone(), node.to_owned()))
         });
-        let mut deferred: Vec<_> = nominated.collect();
-        deferred.sort();
+        let mut unreserved: Vec<_> = nominated_pods.collect();
+        unreserved.sort();
         Self {
-            deferred,
-            active: BTreeMap::new(),
+            unreserved,
+            reserved: BTreeMap::new(),
         }
     }
 
@@ -99,25 +99,25 @@ impl Reservations {
     fn begin_class(&mut self, cluster: &mut Cluster, class: &Class<'_>) {
         let priority_min = priority(&class.pods[0].1);
         while let Some((_, key, node)) = self
-            .deferred
+            .unreserved
             .pop_if(|(priority, ..)| *priority >= priority_min)
         {
             reserve(cluster, &key, &node);
-            self.active.insert(key, node);
+            self.reserved.insert(key, node);
         }
         for (key, _) in class
             .pods
             .iter()
-            .filter(|(key, _)| self.active.contains_key(key))
+            .filter(|(key, _)| self.reserved.contains_key(key))
         {
-            cluster.forget(key);
+            cluster.remove_pod(key);
         }
     }
 
     /// Reserves capacity again for the class's own pods that still have no node.
     fn end_class(&self, cluster: &mut Cluster, class: &Class<'_>) {
         for (key, _) in &class.pods {
-            if let Some(node) = self.active.get(key).filter(|_| !cluster.is_counted(key)) {
+            if let Some(node) = self.reserved.get(key).filter(|_| !cluster.is_counted(key)) {
                 reserve(cluster, key, node);
             }
         }
@@ -125,7 +125,7 @@ impl Reservations {
 }
 
 fn reserve(cluster: &mut Cluster, key: &ObjectKey, node: &str) {
-    if let Some(pod) = cluster.storage.get::<Pod>(key).cloned() {
+    if let Some(pod) = cluster.cache.get::<Pod>(key).cloned() {
         cluster.assume(key.clone(), &pod, node);
     }
 }

@@ -43,7 +43,8 @@ impl PodTraits {
         let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref());
         let pod_rules =
             affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
-        let pod_rules = pod_rules.filter(|(near, apart)| near.is_some() || apart.is_some());
+        let pod_rules = pod_rules
+            .filter(|(affinity, anti_affinity)| affinity.is_some() || anti_affinity.is_some());
         let terms_text = pod_rules
             .map(|rules| serde_json::to_string(&rules).expect("an affinity can be serialized"));
         let terms = match (&terms_text, &pod.spec) {
@@ -214,8 +215,8 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
         return terms;
     };
     let term = |kind, term| Term::of(kind, term, namespace, labels);
-    if let Some(near) = &affinity.pod_affinity {
-        let required = near
+    if let Some(pod_affinity) = &affinity.pod_affinity {
+        let required = pod_affinity
             .required_during_scheduling_ignored_during_execution
             .iter();
         terms.extend(
@@ -223,7 +224,7 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
                 .flatten()
                 .map(|entry| term(TermKind::Affinity, entry)),
         );
-        let preferred = near
+        let preferred = pod_affinity
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
@@ -234,8 +235,8 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
             )
         }));
     }
-    if let Some(apart) = &affinity.pod_anti_affinity {
-        let required = apart
+    if let Some(anti_affinity) = &affinity.pod_anti_affinity {
+        let required = anti_affinity
             .required_during_scheduling_ignored_during_execution
             .iter();
         terms.extend(
@@ -243,7 +244,7 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
                 .flatten()
                 .map(|entry| term(TermKind::AntiAffinity, entry)),
         );
-        let preferred = apart
+        let preferred = anti_affinity
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
@@ -263,11 +264,11 @@ pub(super) type PodsPerNode = OrdMap<Arc<str>, u32>;
 /// The hash of a label and its value.
 type LabelHash = u64;
 
-/// The index key for terms that require no specific label.
+/// The key in `PodsByTraits::terms` for terms whose selector requires no specific label.
 const NO_LABEL: LabelHash = 0;
 
-/// A search starts from the selector's rarest label. To find that label quickly, counting the `PodTraits` that have a
-/// label stops at this number.
+/// A search starts from the selector's rarest label. To find that label quickly, the search counts at most this many
+/// `PodTraits` for each label.
 const TRAITS_COUNTED_MAX: usize = 1_000;
 
 /// One `PodTraits`, and the number of pods with these traits on each node.
@@ -289,6 +290,7 @@ struct PodCount {
 pub(super) struct PodsByTraits {
     ids: OrdMap<Arc<PodTraits>, u64>,
     counts: OrdMap<u64, PodCount>,
+    /// The labels, as (label, id of the traits that have the label).
     labels: OrdSet<(LabelHash, u64)>,
     /// The terms, as (label, id of the traits, index of the term). The label is one that the term's selector requires.
     terms: OrdSet<(LabelHash, u64, usize)>,
@@ -300,8 +302,8 @@ pub(super) struct PodsByTraits {
 impl PodsByTraits {
     /// Counts one more pod on a node. Returns the shared instance of its traits.
     pub(super) fn add(&mut self, traits: Arc<PodTraits>, node: &Arc<str>) -> Arc<PodTraits> {
-        let known_id = self.ids.get(&traits).copied();
-        let id = known_id.unwrap_or_else(|| self.register(traits));
+        let existing_id = self.ids.get(&traits).copied();
+        let id = existing_id.unwrap_or_else(|| self.register(traits));
         let count = self.counts.get_mut(&id);
         let count = count.expect("every id is in `counts`");
         *count.pods_per_node.entry(node.clone()).or_default() += 1;
@@ -330,8 +332,8 @@ impl PodsByTraits {
         let id = self.next_id;
         self.next_id += 1;
         self.labels
-            .extend(labels_of(&traits).map(|label| (label, id)));
-        self.terms.extend(terms_of(&traits, id));
+            .extend(label_hashes(&traits).map(|label| (label, id)));
+        self.terms.extend(term_index_entries(&traits, id));
         self.single_pod_rule_count += usize::from(traits.selects_single_pod());
         self.ids.insert(traits.clone(), id);
         let pods_per_node = PodsPerNode::new();
@@ -346,10 +348,10 @@ impl PodsByTraits {
     }
 
     fn unregister(&mut self, traits: &Arc<PodTraits>, id: u64) {
-        for label in labels_of(traits) {
+        for label in label_hashes(traits) {
             self.labels.remove(&(label, id));
         }
-        for entry in terms_of(traits, id) {
+        for entry in term_index_entries(traits, id) {
             self.terms.remove(&entry);
         }
         self.single_pod_rule_count -= usize::from(traits.selects_single_pod());
@@ -358,7 +360,7 @@ impl PodsByTraits {
     }
 
     /// The traits that one of the selectors may match, with their nodes. There are no duplicates.
-    pub(super) fn with_labels<'a>(
+    pub(super) fn traits_for_selectors<'a>(
         &self,
         selectors: impl Iterator<Item = &'a LabelSelector>,
     ) -> impl Iterator<Item = (&Arc<PodTraits>, &PodsPerNode)> {
@@ -369,7 +371,7 @@ impl PodsByTraits {
                 .min_by_key(|label| traits_with_label(*label).take(TRAITS_COUNTED_MAX).count())
                 .map(traits_with_label);
             match rarest {
-                Some(found) => ids.extend(found.map(|(_, id)| *id)),
+                Some(entries) => ids.extend(entries.map(|(_, id)| *id)),
                 None => ids.extend(self.counts.keys().copied()),
             }
         }
@@ -383,14 +385,15 @@ impl PodsByTraits {
         &self,
         traits: &PodTraits,
     ) -> impl Iterator<Item = (&Term, &PodsPerNode)> {
-        let mut found = BTreeSet::new();
-        for label in labels_of(traits).chain([NO_LABEL]) {
+        // Each entry is (id of the traits, index of the term).
+        let mut term_ids = BTreeSet::new();
+        for label in label_hashes(traits).chain([NO_LABEL]) {
             let terms = self
                 .terms
                 .range((label, 0, 0)..=(label, u64::MAX, usize::MAX));
-            found.extend(terms.map(|(_, id, term)| (*id, *term)));
+            term_ids.extend(terms.map(|(_, id, term)| (*id, *term)));
         }
-        found.into_iter().filter_map(|(id, term)| {
+        term_ids.into_iter().filter_map(|(id, term)| {
             let count = self.counts.get(&id)?;
             Some((count.traits.terms.get(term)?, &count.pods_per_node))
         })
@@ -412,18 +415,22 @@ impl PodsByTraits {
     }
 }
 
-fn hash(key: &str, value: &str) -> LabelHash {
+fn label_hash(key: &str, value: &str) -> LabelHash {
     let mut hasher = DefaultHasher::new();
     (key, value).hash(&mut hasher);
     hasher.finish()
 }
 
-fn labels_of(traits: &PodTraits) -> impl Iterator<Item = LabelHash> {
+fn label_hashes(traits: &PodTraits) -> impl Iterator<Item = LabelHash> {
     let labels = traits.labels.iter();
-    labels.map(|(key, value)| hash(key, value))
+    labels.map(|(key, value)| label_hash(key, value))
 }
 
-fn terms_of(traits: &PodTraits, id: u64) -> impl Iterator<Item = (LabelHash, u64, usize)> {
+/// The entries of `PodsByTraits::terms` for these traits.
+fn term_index_entries(
+    traits: &PodTraits,
+    id: u64,
+) -> impl Iterator<Item = (LabelHash, u64, usize)> {
     traits.terms.iter().enumerate().map(move |(index, term)| {
         let term_selector = term.selector.as_ref();
         let label = term_selector.and_then(|selector| required_labels(selector).next());
@@ -436,10 +443,10 @@ fn required_labels(selector: &LabelSelector) -> impl Iterator<Item = LabelHash> 
     let labels = selector.match_labels.iter().flatten();
     let expressions = selector.match_expressions.iter().flatten();
     let single_valued = expressions.filter_map(|expression| match expression.values.as_deref() {
-        Some([value]) if expression.operator == "In" => Some(hash(&expression.key, value)),
+        Some([value]) if expression.operator == "In" => Some(label_hash(&expression.key, value)),
         _ => None,
     });
     labels
-        .map(|(key, value)| hash(key, value))
+        .map(|(key, value)| label_hash(key, value))
         .chain(single_valued)
 }

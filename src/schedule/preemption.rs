@@ -4,8 +4,9 @@
 //! many of the lower-priority pods as possible stay. The pods that cannot stay are the "victims". The search then
 //! chooses the node whose victims cost least, by the same criteria as Kubernetes.
 //!
-//! Preemption always terminates, because victims always have a lower priority. Victims that are already shutting down
-//! cost nothing. So the next search chooses the same node again, and no further pods are evicted.
+//! Preemption always terminates, because victims always have a lower priority. Pods that are already shutting down add
+//! no cost. So while the victims shut down, the next search chooses the same node again, and no further pods are
+//! evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -43,30 +44,30 @@ pub struct Preemption {
     pub victims: Vec<ObjectKey>,
 }
 
-/// How many more disruptions the PodDisruptionBudgets allow.
+/// How many more disruptions each PodDisruptionBudget allows, by the budget's key.
 #[derive(Default)]
-pub(super) struct Budgets(BTreeMap<ObjectKey, i32>);
+pub(super) struct DisruptionBudgets(BTreeMap<ObjectKey, i32>);
 
-impl Budgets {
+impl DisruptionBudgets {
     /// Takes one disruption from each budget that selects the pod. Returns whether all these budgets had a disruption
     /// left.
     fn spend(&mut self, cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
-        let mut allowed = true;
+        let mut is_allowed = true;
         for (budget_key, budget) in cache.in_namespace::<PodDisruptionBudget>(&key.namespace) {
             let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
             let labels = pod.metadata.labels.as_ref();
             let status = budget.status.as_ref();
             let disrupted = status.and_then(|status| status.disrupted_pods.as_ref());
-            let is_counted = disrupted.is_some_and(|pods| pods.contains_key(&key.name));
-            if is_counted || !selector.is_some_and(|selector| selects(selector, labels)) {
+            let is_already_disrupted = disrupted.is_some_and(|pods| pods.contains_key(&key.name));
+            if is_already_disrupted || !selector.is_some_and(|selector| selects(selector, labels)) {
                 continue;
             }
             let remaining = || status.map_or(0, |status| status.disruptions_allowed);
             let remaining = self.0.entry(budget_key.clone()).or_insert_with(remaining);
             *remaining -= 1;
-            allowed &= *remaining >= 0;
+            is_allowed &= *remaining >= 0;
         }
-        allowed
+        is_allowed
     }
 
     fn copy(&self) -> Self {
@@ -85,15 +86,25 @@ struct PossibleVictim<'a> {
 impl PossibleVictim<'_> {
     /// The sort key. Pods with a lower priority come first. Among pods of equal priority, younger pods come first.
     fn importance(&self) -> (i32, Reverse<Timestamp>) {
+        (self.demand.priority, Reverse(self.start_time()))
+    }
+
+    /// When the pod started. A pod that has not started yet counts as the youngest.
+    fn start_time(&self) -> Timestamp {
         let status = self.pod.status.as_ref();
-        let started = status.and_then(|status| status.start_time.as_ref());
-        let started = started.map_or(Timestamp::MAX, |time| time.0);
-        (self.demand.priority, Reverse(started))
+        let start_time = status.and_then(|status| status.start_time.as_ref());
+        start_time.map_or(Timestamp::MAX, |time| time.0)
     }
 }
 
-/// The cost of a node's victims; lower is better. The elements are compared in this order: budget violations, highest
-/// priority, sum of priorities, number of victims, start time, and whether the node is not the pod's nominated node.
+/// The cost of a node's victims; lower is better. The elements are compared in this order:
+///
+/// 1. The number of evictions that violate a disruption budget.
+/// 2. The highest priority of a victim.
+/// 3. The sum of the victims' priorities.
+/// 4. The number of victims.
+/// 5. The earliest start time among the victims with the highest priority. A later time is better.
+/// 6. `false` for the pod's nominated node, so that this node wins a tie.
 type VictimCost = (usize, i32, i64, usize, Reverse<Timestamp>, bool);
 
 /// The pending pod that needs other pods to be evicted.
@@ -101,7 +112,7 @@ pub(super) struct Preemptor<'a, 'b> {
     pub(super) key: &'a ObjectKey,
     pub(super) pod: &'a Pod,
     pub(super) demand: &'a Demand,
-    pub(super) needs: &'a VolumeNeeds<'a>,
+    pub(super) volume_needs: &'a VolumeNeeds<'a>,
     pub(super) neighbours: &'b mut Neighbours<'a>,
 }
 
@@ -111,38 +122,40 @@ impl Preemptor<'_, '_> {
         mut self,
         cluster: &Cluster,
         cache: &Cache,
-        budgets: &mut Budgets,
+        budgets: &mut DisruptionBudgets,
         entropy: &mut dyn RngCore,
     ) -> Option<Preemption> {
         let spec = self.pod.spec.as_ref()?;
         if spec.preemption_policy.as_deref() == Some("Never") || cluster.nodes.is_empty() {
             return None;
         }
-        let nominated = self.pod.status.as_ref();
-        let nominated = nominated.and_then(|status| status.nominated_node_name.as_deref());
-        let nominated_entry = nominated.and_then(|node| cluster.nodes.get_key_value(node));
+        let nominated_node = self.pod.status.as_ref();
+        let nominated_node =
+            nominated_node.and_then(|status| status.nominated_node_name.as_deref());
+        let nominated_entry = nominated_node.and_then(|node| cluster.nodes.get_key_value(node));
         let start = entropy.random_range(0..cluster.nodes.len());
-        let others = cluster
+        let other_nodes = cluster
             .nodes
             .iter()
             .skip(start)
             .chain(cluster.nodes.iter().take(start));
-        let others = others.filter(|(name, _)| nominated != Some(&***name));
-        let options = nominated_entry
-            .into_iter()
-            .chain(others)
-            .filter_map(|(name, state)| {
-                let (victims, violations) =
-                    self.select_victims(name, state, cluster, cache, budgets)?;
-                let is_not_nominated = nominated != Some(&**name);
-                Some((
-                    victim_cost(&victims, violations, is_not_nominated),
-                    name,
-                    victims,
-                ))
-            });
-        let options = options.take(NODES_COMPARED_MAX);
-        let (_, node, victims) = options.min_by(|(one, ..), (other, ..)| one.cmp(other))?;
+        let other_nodes = other_nodes.filter(|(name, _)| nominated_node != Some(&***name));
+        let node_choices =
+            nominated_entry
+                .into_iter()
+                .chain(other_nodes)
+                .filter_map(|(name, state)| {
+                    let (victims, violations) =
+                        self.select_victims(name, state, cluster, cache, budgets)?;
+                    let is_not_nominated = nominated_node != Some(&**name);
+                    Some((
+                        victim_cost(&victims, violations, is_not_nominated),
+                        name,
+                        victims,
+                    ))
+                });
+        let node_choices = node_choices.take(NODES_COMPARED_MAX);
+        let (_, node, victims) = node_choices.min_by(|(one, ..), (other, ..)| one.cmp(other))?;
         for victim in &victims {
             budgets.spend(cache, victim.key, victim.pod);
         }
@@ -164,11 +177,11 @@ impl Preemptor<'_, '_> {
         state: &NodeState,
         cluster: &Cluster,
         cache: &'c Cache,
-        budgets: &Budgets,
+        budgets: &DisruptionBudgets,
     ) -> Option<(Vec<PossibleVictim<'c>>, usize)> {
         let priority = self.demand.priority;
         if state
-            .priorities
+            .pods_per_priority
             .get_min()
             .is_none_or(|(lowest, _)| *lowest >= priority)
         {
@@ -178,26 +191,19 @@ impl Preemptor<'_, '_> {
         if !reasons.iter().all(Reason::is_resolvable_by_preemption) {
             return None;
         }
-        let others = cache.pods_on(name).filter_map(|(key, pod)| {
-            let (demand, traits) = cluster.placed_on(key, name)?;
-            (demand.priority < priority).then(|| PossibleVictim {
-                key,
-                pod,
-                demand,
-                traits,
-            })
-        });
-        let (terminating, mut others): (Vec<_>, Vec<_>) =
-            others.partition(|other| is_terminating(other.pod));
+        let candidates = possible_victims(cluster, cache, name, priority).into_iter();
+        let (terminating, mut active_pods): (Vec<_>, Vec<_>) =
+            candidates.partition(|other| is_terminating(other.pod));
         let mut state = state.clone();
-        for other in terminating.iter().chain(&others) {
+        for other in terminating.iter().chain(&active_pods) {
             self.set_present(&mut state, other, false);
         }
-        let found = self.fits(&state).then(|| {
-            others.sort_by_key(|other| Reverse(other.importance()));
+        // All lower-priority pods are removed now. Add them back one by one, and keep each pod that leaves enough room.
+        let selection = self.fits(&state).then(|| {
+            active_pods.sort_by_key(|other| Reverse(other.importance()));
             let mut budgets = budgets.copy();
             // Pods that a budget protects get the first chance to stay.
-            let (unprotected, protected): (Vec<_>, Vec<_>) = others
+            let (unprotected, protected): (Vec<_>, Vec<_>) = active_pods
                 .drain(..)
                 .partition(|other| budgets.spend(cache, other.key, other.pod));
             let mut victims = Vec::new();
@@ -216,20 +222,21 @@ impl Preemptor<'_, '_> {
             }
             (victims, violations)
         });
-        // Add the removed pods to `neighbours` again, because its counts are shared by all nodes.
-        let removed = match &found {
+        // Add the removed pods to `neighbours` again, because the same counts are used for the next node.
+        let removed = match &selection {
             Some((victims, _)) => terminating.iter().chain(victims),
-            None => terminating.iter().chain(&others),
+            None => terminating.iter().chain(&active_pods),
         };
         let node = state.node.clone()?;
         for other in removed {
-            self.neighbours.on_change(&other.traits, &node, 1);
+            self.neighbours
+                .on_pod_added_or_removed(&other.traits, &node, 1);
         }
-        found
+        selection
     }
 
     fn pod_info(&self) -> PodInfo<'_> {
-        PodInfo::of(self.pod, self.demand, self.needs, self.neighbours)
+        PodInfo::of(self.pod, self.demand, self.volume_needs, self.neighbours)
     }
 
     fn fits(&self, state: &NodeState) -> bool {
@@ -245,9 +252,29 @@ impl Preemptor<'_, '_> {
         }
         if let Some(node) = &state.node {
             let pods = if is_present { 1 } else { -1 };
-            self.neighbours.on_change(&other.traits, node, pods);
+            self.neighbours
+                .on_pod_added_or_removed(&other.traits, node, pods);
         }
     }
+}
+
+/// The pods on `node` whose priority is lower than `priority`.
+fn possible_victims<'c>(
+    cluster: &Cluster,
+    cache: &'c Cache,
+    node: &str,
+    priority: i32,
+) -> Vec<PossibleVictim<'c>> {
+    let pods = cache.pods_on(node).filter_map(|(key, pod)| {
+        let (demand, traits) = cluster.placed_on(key, node)?;
+        (demand.priority < priority).then(|| PossibleVictim {
+            key,
+            pod,
+            demand,
+            traits,
+        })
+    });
+    pods.collect()
 }
 
 fn victim_cost(
@@ -255,20 +282,20 @@ fn victim_cost(
     violations: usize,
     is_not_nominated: bool,
 ) -> VictimCost {
-    let highest = victims.iter().map(|victim| victim.demand.priority).max();
-    // Priorities may be negative, but each victim must cost something.
+    let highest_priority = victims.iter().map(|victim| victim.demand.priority).max();
+    // Priorities may be negative. They are shifted, so that each victim has a positive cost.
     let cost =
         |victim: &PossibleVictim<'_>| i64::from(victim.demand.priority) - i64::from(i32::MIN) + 1;
     let top_victims = victims
         .iter()
-        .filter(|victim| Some(victim.demand.priority) == highest);
-    let started = top_victims.map(|victim| victim.importance().1.0).min();
+        .filter(|victim| Some(victim.demand.priority) == highest_priority);
+    let earliest_start = top_victims.map(PossibleVictim::start_time).min();
     (
         violations,
-        highest.unwrap_or(i32::MIN),
+        highest_priority.unwrap_or(i32::MIN),
         victims.iter().map(cost).sum(),
         victims.len(),
-        Reverse(started.unwrap_or(Timestamp::MAX)),
+        Reverse(earliest_start.unwrap_or(Timestamp::MAX)),
         is_not_nominated,
     )
 }

@@ -34,36 +34,38 @@ pub fn wants_node(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let scheduler = spec.and_then(|s| s.scheduler_name.as_deref());
     let gates = spec.and_then(|s| s.scheduling_gates.as_ref());
-    let is_ours = scheduler.is_none_or(|name| matches!(name, "" | "default-scheduler"));
-    is_ours
+    let uses_default_scheduler =
+        scheduler.is_none_or(|name| matches!(name, "" | "default-scheduler"));
+    uses_default_scheduler
         && gates.is_none_or(Vec::is_empty)
         && !is_bound(pod)
         && !is_terminated(pod)
         && !is_terminating(pod)
 }
 
+/// The state of one pod in the queue.
 #[derive(Clone, Debug, Default)]
-struct Waiting {
+struct QueuedPod {
     attempts: u32,
     /// The end of the back-off. A change in the cluster does not make the pod due before this time.
     not_before: Duration,
     /// When the pod will be tried again. `None` while the pod is part of a running plan.
     due: Option<Duration>,
     /// The value of `capacity_changes` at the pod's last failed attempt. `None` if the pod does not wait for capacity.
-    parked: Option<u64>,
-    /// The last reason why the pod did not fit. Pods that wait for the same thing have the same message.
+    parked_at_change: Option<u64>,
+    /// Why the pod did not fit in its last attempt.
     message: String,
 }
 
 /// Pods that wait for a node.
 ///
-/// Invariant: `due` has one entry for each pod whose `Waiting::due` is set. `parked` has one entry for each pod whose
-/// `Waiting::parked` is set.
-/// `awaiting_neighbours` is a subset of the pods in `parked`.
+/// Invariant: `due` has one entry for each pod whose `QueuedPod::due` is set. `parked` has one entry for each pod whose
+/// `QueuedPod::parked_at_change` is set. `awaiting_neighbours` is a subset of the pods in `parked`.
 #[derive(Debug, Default)]
 pub struct PendingPods {
-    waiting: BTreeMap<ObjectKey, Waiting>,
+    waiting: BTreeMap<ObjectKey, QueuedPod>,
     due: BTreeSet<(Duration, ObjectKey)>,
+    /// The parked pods, as (`QueuedPod::parked_at_change`, key).
     parked: BTreeSet<(u64, ObjectKey)>,
     /// Pods that may fit as soon as another pod gets a node.
     awaiting_neighbours: BTreeSet<ObjectKey>,
@@ -75,7 +77,7 @@ impl PendingPods {
     /// Adds a pod that has no node. A pod that is already in the queue keeps its position and its back-off.
     pub fn add(&mut self, key: ObjectKey, now: Duration) {
         if !self.waiting.contains_key(&key) {
-            self.waiting.insert(key.clone(), Waiting::default());
+            self.waiting.insert(key.clone(), QueuedPod::default());
             self.set_due(&key, now);
         }
     }
@@ -83,7 +85,7 @@ impl PendingPods {
     /// Removes a pod that has a node now, or is gone.
     pub fn remove(&mut self, key: &ObjectKey) {
         self.unpark(key);
-        if let Some(Waiting { due: Some(at), .. }) = self.waiting.remove(key) {
+        if let Some(QueuedPod { due: Some(at), .. }) = self.waiting.remove(key) {
             self.due.remove(&(at, key.clone()));
         }
     }
@@ -92,15 +94,15 @@ impl PendingPods {
     /// pod back, for example with [`Self::unschedulable`].
     pub fn take(&mut self, now: Duration) -> Vec<ObjectKey> {
         self.unpark_after_capacity_change(now);
-        let ready = self.due.iter().take_while(|(at, _)| *at <= now);
-        let ready: Vec<_> = ready.take(PODS_PER_PLAN_MAX).cloned().collect();
-        for entry in &ready {
+        let due_entries = self.due.iter().take_while(|(at, _)| *at <= now);
+        let due_entries: Vec<_> = due_entries.take(PODS_PER_PLAN_MAX).cloned().collect();
+        for entry in &due_entries {
             self.unpark(&entry.1);
             self.due.remove(entry);
             let waiting = self.waiting.get_mut(&entry.1);
             waiting.expect("`due` holds only keys of `waiting`").due = None;
         }
-        ready.into_iter().map(|(_, key)| key).collect()
+        due_entries.into_iter().map(|(_, key)| key).collect()
     }
 
     /// Gives back a pod that did not fit. Returns whether `message` differs from the pod's previous message.
@@ -117,7 +119,7 @@ impl PendingPods {
         let Some(waiting) = self.waiting.get_mut(key) else {
             return false;
         };
-        waiting.parked = Some(self.capacity_changes);
+        waiting.parked_at_change = Some(self.capacity_changes);
         self.parked.insert((self.capacity_changes, key.clone()));
         let is_new_reason = waiting.message != message;
         message.clone_into(&mut waiting.message);
@@ -126,7 +128,11 @@ impl PendingPods {
 
     /// Records that a parked pod has rules about other pods. The parked pod may fit as soon as another pod gets a node.
     pub fn await_neighbours(&mut self, key: &ObjectKey) {
-        if self.waiting.get(key).is_some_and(|w| w.parked.is_some()) {
+        if self
+            .waiting
+            .get(key)
+            .is_some_and(|waiting| waiting.parked_at_change.is_some())
+        {
             self.awaiting_neighbours.insert(key.clone());
         }
     }
@@ -145,7 +151,7 @@ impl PendingPods {
     }
 
     /// Gives back a pod that fitted, but whose binding could not be written.
-    pub fn bind_failed(&mut self, key: &ObjectKey, now: Duration, entropy: &mut dyn RngCore) {
+    pub fn on_bind_failed(&mut self, key: &ObjectKey, now: Duration, entropy: &mut dyn RngCore) {
         if let Some(at) = self.back_off(key, now, entropy) {
             self.set_due(key, at);
         }
@@ -212,12 +218,12 @@ impl PendingPods {
     fn unpark(&mut self, key: &ObjectKey) {
         self.awaiting_neighbours.remove(key);
         let waiting = self.waiting.get_mut(key);
-        if let Some(count) = waiting.and_then(|waiting| waiting.parked.take()) {
+        if let Some(count) = waiting.and_then(|waiting| waiting.parked_at_change.take()) {
             self.parked.remove(&(count, key.clone()));
         }
     }
 
-    /// The number of waiting pods, including those that were taken.
+    /// The number of waiting pods, including the pods that are part of a running plan.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -227,6 +233,7 @@ impl PendingPods {
         self.waiting.is_empty()
     }
 
+    /// Counts a failed attempt and starts the pod's next back-off. Returns the time at which that back-off ends.
     fn back_off(
         &mut self,
         key: &ObjectKey,
@@ -310,18 +317,18 @@ mod tests {
         for at in 0..count {
             pods.add(key(&at.to_string()), seconds(0));
         }
-        let mut tried = 0;
-        while tried < count {
+        let mut tried_count = 0;
+        while tried_count < count {
             for key in pods.take(seconds(0)) {
                 pods.unschedulable(&key, "full", seconds(0), &mut entropy);
-                tried += 1;
+                tried_count += 1;
             }
         }
         assert_eq!(pods.next_due(), Some(seconds(60)));
         pods.on_capacity_freed();
-        for left in [2, 1, 0] {
+        for batches_left in [2, 1, 0] {
             pods.take(seconds(0));
-            assert_eq!(pods.parked.len(), left * UNPARKED_PER_CALL_MAX);
+            assert_eq!(pods.parked.len(), batches_left * UNPARKED_PER_CALL_MAX);
         }
         assert!(pods.next_due().unwrap() <= seconds(1));
         for at in 0..count {
@@ -357,7 +364,7 @@ mod tests {
         for _ in 0..10 {
             let now = pods.next_due().unwrap();
             pods.take(now);
-            pods.bind_failed(&key("a"), now, &mut entropy);
+            pods.on_bind_failed(&key("a"), now, &mut entropy);
             assert!(pods.next_due().unwrap() <= now + BACKOFF_MAX);
         }
     }
@@ -370,7 +377,7 @@ mod tests {
         pods.take(seconds(0));
         pods.remove(&key("a"));
         assert!(!pods.unschedulable(&key("a"), "full", seconds(0), &mut entropy));
-        pods.bind_failed(&key("a"), seconds(0), &mut entropy);
+        pods.on_bind_failed(&key("a"), seconds(0), &mut entropy);
         assert_eq!(pods.next_due(), None);
     }
 }

@@ -5,19 +5,28 @@ use std::fmt;
 /// Why a node cannot run a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
+    /// The node is cordoned.
     Unschedulable,
-    Untolerated { key: String, value: String },
-    Evicting,
-    Affinity,
-    Ports,
+    /// The pod does not tolerate this taint.
+    Untolerated {
+        key: String,
+        value: String,
+    },
+    TerminationNotice,
+    NodeAffinity,
+    HostPortInUse,
     TooManyPods,
+    /// The node has too little of this resource.
     Insufficient(String),
     VolumeElsewhere,
     NoVolume,
+    /// The pod would exceed the `maxSkew` of a topology spread constraint.
     Spread,
+    /// The node lacks the topology label of a topology spread constraint.
     SpreadWithoutLabel,
     PodAffinity,
     PodAntiAffinity,
+    /// The anti-affinity of a pod that already has a node forbids this node.
     ExistingAntiAffinity,
 }
 
@@ -25,11 +34,16 @@ impl Reason {
     /// Whether evicting pods from the node may remove this reason.
     pub(super) fn is_resolvable_by_preemption(&self) -> bool {
         use Reason::{
-            ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Spread, TooManyPods,
+            ExistingAntiAffinity, HostPortInUse, Insufficient, PodAntiAffinity, Spread, TooManyPods,
         };
         matches!(
             self,
-            Ports | TooManyPods | Insufficient(_) | Spread | PodAntiAffinity | ExistingAntiAffinity
+            HostPortInUse
+                | TooManyPods
+                | Insufficient(_)
+                | Spread
+                | PodAntiAffinity
+                | ExistingAntiAffinity
         )
     }
 }
@@ -41,9 +55,9 @@ impl fmt::Display for Reason {
             Self::Untolerated { key, value } => {
                 write!(f, "node(s) had untolerated taint {{{key}: {value}}}")
             }
-            Self::Evicting => f.write_str("node(s) had a termination notice"),
-            Self::Affinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
-            Self::Ports => {
+            Self::TerminationNotice => f.write_str("node(s) had a termination notice"),
+            Self::NodeAffinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
+            Self::HostPortInUse => {
                 f.write_str("node(s) didn't have free ports for the requested pod ports")
             }
             Self::TooManyPods => f.write_str("Too many pods"),

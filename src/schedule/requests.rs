@@ -29,37 +29,37 @@ pub fn bind(pod: &Pod, binding: &Binding) -> Request {
     request(&binding.pod, "binding", Verb::Create(body))
 }
 
-/// Sets the condition `PodScheduled` to false with `message`, and sets the pod's nominated node to `nominated`. Returns
-/// `None` if the pod's status already has these values.
+/// Sets the condition `PodScheduled` to false with `message`, and sets the pod's `nominatedNodeName` to
+/// `nominated_node`. Returns `None` if the pod's status already has these values.
 pub fn mark_unschedulable(
     key: &ObjectKey,
     pod: &Pod,
     message: &str,
-    nominated: Option<&str>,
+    nominated_node: Option<&str>,
     now: Timestamp,
 ) -> Option<Request> {
     let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_deref());
     let mut conditions = conditions.unwrap_or_default().iter();
-    let previous = conditions.find(|c| c.type_ == "PodScheduled" && c.status == "False");
-    let node = pod
+    let old_condition = conditions.find(|c| c.type_ == "PodScheduled" && c.status == "False");
+    let stored_node = pod
         .status
         .as_ref()
         .and_then(|s| s.nominated_node_name.as_deref());
-    let has_same_message = previous.is_some_and(|c| c.message.as_deref() == Some(message));
-    if has_same_message && node.filter(|node| !node.is_empty()) == nominated {
+    let has_same_message = old_condition.is_some_and(|c| c.message.as_deref() == Some(message));
+    if has_same_message && stored_node.filter(|node| !node.is_empty()) == nominated_node {
         return None;
     }
-    let since = previous.and_then(|c| c.last_transition_time.as_ref());
+    let transition_time = old_condition.and_then(|c| c.last_transition_time.as_ref());
     let condition = json!({
         "type": "PodScheduled",
         "status": "False",
         "reason": "Unschedulable",
         "message": message,
-        "lastTransitionTime": since.map_or_else(|| Value::from(time::text(now)), |t| json!(t)),
+        "lastTransitionTime": transition_time.map_or_else(|| Value::from(time::text(now)), |t| json!(t)),
     });
     let patch = json!({
         "metadata": { "uid": pod.metadata.uid },
-        "status": { "conditions": [condition], "nominatedNodeName": nominated },
+        "status": { "conditions": [condition], "nominatedNodeName": nominated_node },
     });
     // A strategic merge patch keeps the conditions of other types, which the node's agent writes.
     Some(request(
@@ -69,8 +69,9 @@ pub fn mark_unschedulable(
     ))
 }
 
-/// Evicts a pod to make room for a pod of higher priority. The condition `DisruptionTarget` tells the Job controller
-/// that the evicted pod did not fail by itself.
+/// Builds two requests: one adds a condition to the pod, and the other deletes the pod. They evict the pod to make room
+/// for a pod of higher priority. The condition `DisruptionTarget` tells the Job controller that the evicted pod did not
+/// fail by itself.
 pub fn evict(key: &ObjectKey, pod: &Pod, now: Timestamp) -> [Request; 2] {
     let condition = json!({
         "type": "DisruptionTarget",

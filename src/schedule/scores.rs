@@ -14,23 +14,29 @@ use crate::resource::cache::taints::{taints, tolerates};
 /// Costs of one node for one pod, the most important first; lower is better.
 pub(crate) type Cost = [i64; SCORES.len()];
 
-/// Utilization is first compared in steps of this size. Among nodes in the same step, a node that has the pod's images
-/// is better.
+/// Utilization is first rounded down to a multiple of this value, in thousandths. Among nodes with the same rounded
+/// utilization, a node that has the pod's images is better.
 const UTILIZATION_STEP_PERMILLE: i64 = 100;
 
+/// Computes one element of a [`Cost`]; lower is better.
 type Score = fn(PodInfo<'_>, &NodeState) -> i64;
 
 const SCORES: [Score; 9] = [
     untolerated_soft_taints,
     missed_preferences,
     affinity_cost_from_others,
-    |_, _| 0, // topology spread that is not required, see `add_neighbour_cost`
+    |_, _| 0, // A placeholder. `add_neighbour_cost` adds the cost of `ScheduleAnyway` topology spread here.
     replicas_on_node,
-    |pod_info, state| allocated_permille(pod_info, state) / UTILIZATION_STEP_PERMILLE,
+    |pod_info, state| utilization_permille(pod_info, state) / UTILIZATION_STEP_PERMILLE,
     missing_images,
-    allocated_permille,
+    utilization_permille,
     pods_on_node,
 ];
+
+/// The position of the pod affinity cost in [`SCORES`].
+const AFFINITY_INDEX: usize = 2;
+/// The position of the topology spread cost in [`SCORES`].
+const SPREAD_INDEX: usize = 3;
 
 /// The cost of placing the pod on the node. It does not include the costs that [`add_neighbour_cost`] adds.
 pub(crate) fn cost(pod_info: PodInfo<'_>, state: &NodeState) -> Cost {
@@ -38,16 +44,16 @@ pub(crate) fn cost(pod_info: PodInfo<'_>, state: &NodeState) -> Cost {
 }
 
 /// Adds the costs that come from the pod's rules about other pods ([`Neighbours::cost`]).
-pub(super) fn add_neighbour_cost(mut cost: Cost, [preferred, spread]: [i64; 2]) -> Cost {
-    cost[2] = cost[2].saturating_add(preferred);
-    cost[3] = cost[3].saturating_add(spread);
+pub(super) fn add_neighbour_cost(mut cost: Cost, [affinity_cost, spread_cost]: [i64; 2]) -> Cost {
+    cost[AFFINITY_INDEX] = cost[AFFINITY_INDEX].saturating_add(affinity_cost);
+    cost[SPREAD_INDEX] = cost[SPREAD_INDEX].saturating_add(spread_cost);
     cost
 }
 
 fn untolerated_soft_taints(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let taints = state.node.as_deref().map(taints).unwrap_or_default();
-    let soft = taints.iter().filter(|t| t.effect == "PreferNoSchedule");
-    soft.filter(|t| !tolerates(pod_info.pod, t)).count() as i64
+    let soft_taints = taints.iter().filter(|t| t.effect == "PreferNoSchedule");
+    soft_taints.filter(|t| !tolerates(pod_info.pod, t)).count() as i64
 }
 
 fn missed_preferences(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
@@ -66,12 +72,12 @@ fn affinity_cost_from_others(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
 
 fn replicas_on_node(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let owner = pod_info.demand.owner.as_ref();
-    let replicas = owner.and_then(|owner| state.owners.get(owner));
+    let replicas = owner.and_then(|owner| state.pods_per_owner.get(owner));
     replicas.copied().map_or(0, i64::from)
 }
 
 /// The average of the node's CPU use and memory use after the pod is placed, in thousandths of the node's capacity.
-fn allocated_permille(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
+fn utilization_permille(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let permille = |used: u128, max: u64| {
         i64::try_from(used * 1_000 / u128::from(max.max(1))).unwrap_or(i64::MAX)
     };
@@ -87,5 +93,5 @@ fn missing_images(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
 }
 
 fn pods_on_node(_: PodInfo<'_>, state: &NodeState) -> i64 {
-    state.pods as i64
+    state.pod_count as i64
 }

@@ -20,7 +20,8 @@ use crate::resource::{Cache, ObjectKey, Request, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",
 };
-/// The type of a claim's condition. Its message says why the claim has no volume, or why the volume cannot be used.
+/// The `type` of a condition in a claim's status. The condition's message says why the claim has no volume, or why the
+/// volume cannot be used.
 const BOUND_CONDITION: &str = "kagero.dev/Bound";
 
 /// What a pod's claims require of a node.
@@ -31,16 +32,16 @@ pub(super) struct VolumeNeeds<'a> {
     /// Unbound claims. Their volumes will be created or found on the node that is chosen for the pod.
     unbound_claims: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
     /// Whether one of the claims is `ReadWriteOncePod`, so that only one pod at a time may use that claim.
-    pub(super) is_exclusive: bool,
+    pub(super) has_exclusive_claim: bool,
     cache: Option<&'a Cache>,
 }
 
 impl<'a> VolumeNeeds<'a> {
-    /// Reads a pod's claims. The error explains why no node can run the pod now. `is_used` returns whether another pod
-    /// uses a claim.
+    /// Reads a pod's claims. The error explains why no node can run the pod now. `is_claim_used` returns whether
+    /// another pod uses a claim.
     pub(super) fn of(
         cache: &'a Cache,
-        is_used: impl Fn(&ObjectKey) -> bool,
+        is_claim_used: impl Fn(&ObjectKey) -> bool,
         key: &ObjectKey,
         pod: &Pod,
     ) -> Result<Self, String> {
@@ -68,12 +69,12 @@ impl<'a> VolumeNeeds<'a> {
                 .into_iter()
                 .flat_map(|spec| spec.access_modes.iter().flatten());
             if modes.any(|mode| mode == "ReadWriteOncePod") {
-                if is_used(&claim_key) {
+                if is_claim_used(&claim_key) {
                     return Err(format!(
                         "persistentvolumeclaim {name:?} is ReadWriteOncePod and another pod uses it"
                     ));
                 }
-                needs.is_exclusive = true;
+                needs.has_exclusive_claim = true;
             }
             if let Some(volume) = bound_volume(cache, &claim_key) {
                 // If the volume's node is gone, report the message from the claim's condition. That message is more
@@ -81,7 +82,7 @@ impl<'a> VolumeNeeds<'a> {
                 let is_reachable = cache
                     .list::<Node>()
                     .any(|(_, node)| is_usable_on(volume, node));
-                if let Some(why) = unbound_message(claim).filter(|_| !is_reachable) {
+                if let Some(why) = condition_message(claim).filter(|_| !is_reachable) {
                     return Err(format!("persistentvolumeclaim {name:?}: {why}"));
                 }
                 needs.volumes.push(volume);
@@ -94,7 +95,7 @@ impl<'a> VolumeNeeds<'a> {
                 continue;
             }
             let mut message = format!("persistentvolumeclaim {name:?} has no volume");
-            if let Some(why) = unbound_message(claim) {
+            if let Some(why) = condition_message(claim) {
                 message = format!("{message}: {why}");
             }
             return Err(message);
@@ -112,10 +113,10 @@ impl<'a> VolumeNeeds<'a> {
             return Some(Reason::VolumeElsewhere);
         }
         let cache = self.cache?;
-        let name = node.metadata.name.as_deref();
+        let node_name = node.metadata.name.as_deref();
         self.unbound_claims.iter().find_map(|(_, claim)| {
-            if let Some(selected) = annotation(&claim.metadata, SELECTED_NODE) {
-                return (Some(selected) != name).then_some(Reason::VolumeElsewhere);
+            if let Some(selected_node) = annotation(&claim.metadata, SELECTED_NODE) {
+                return (Some(selected_node) != node_name).then_some(Reason::VolumeElsewhere);
             }
             let class = class_of(cache, claim)?;
             let has_provisioner = class.provisioner != "kubernetes.io/no-provisioner";
@@ -123,6 +124,7 @@ impl<'a> VolumeNeeds<'a> {
                 volume_name(claim).is_none()
                     && best_available_volume(cache, claim, Some(node)).is_some()
             };
+            // A node that joined with a token cannot write to the cluster's state, so it cannot provision a volume.
             let cannot_provision = class.provisioner == LOCAL_PATH && join_token(node).is_some();
             ((!has_provisioner || cannot_provision) && !has_free_volume(claim))
                 .then_some(Reason::NoVolume)
@@ -145,7 +147,8 @@ impl<'a> VolumeNeeds<'a> {
     }
 }
 
-fn unbound_message(claim: &PersistentVolumeClaim) -> Option<&str> {
+/// The message of the claim's [`BOUND_CONDITION`].
+fn condition_message(claim: &PersistentVolumeClaim) -> Option<&str> {
     let conditions = claim.status.as_ref()?.conditions.as_ref()?;
     let condition = conditions
         .iter()
@@ -178,7 +181,7 @@ impl AwaitedClaims {
             }
         }
         let claims = pod.into_iter().flat_map(|pod| claims_of(pod));
-        let claims = claims.map(|used| ObjectKey::new(&key.namespace, used.claim));
+        let claims = claims.map(|claim_use| ObjectKey::new(&key.namespace, claim_use.claim));
         let claims: Vec<_> = claims.collect();
         for claim in &claims {
             self.pods

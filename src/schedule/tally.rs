@@ -2,23 +2,24 @@
 
 /// The number of pods in each domain.
 ///
-/// Invariant: `min_count` is the smallest count, and `domains_at_min` the number of domains that have it.
+/// Invariant: `min_count` is the smallest count, and `domains_at_min` is the number of domains with that count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
-    /// The count of each domain. `None` for a domain that is not eligible, which means that the pod's rule ignores it.
+    /// The count of each domain. `None` for a domain that is not eligible, because no node in it counts for the
+    /// topology spread constraint.
     counts: Vec<Option<i64>>,
-    domains: usize,
+    eligible_domain_count: usize,
     min_count: i64,
     domains_at_min: usize,
-    pods: i64,
+    total_pods: i64,
 }
 
 impl Tally {
     /// Starts with these counts, one per domain.
     pub(super) fn new(counts: Vec<Option<i64>>) -> Self {
         let mut tally = Self {
-            domains: counts.iter().flatten().count(),
-            pods: counts.iter().flatten().sum(),
+            eligible_domain_count: counts.iter().flatten().count(),
+            total_pods: counts.iter().flatten().sum(),
             counts,
             ..Self::default()
         };
@@ -34,7 +35,7 @@ impl Tally {
         let before = *count;
         *count += pods;
         let after = *count;
-        self.pods += pods;
+        self.total_pods += pods;
         self.domains_at_min -= usize::from(before == self.min_count);
         if after < self.min_count {
             (self.min_count, self.domains_at_min) = (after, 1);
@@ -63,13 +64,13 @@ impl Tally {
     }
 
     /// The number of eligible domains.
-    pub(super) fn domains(&self) -> usize {
-        self.domains
+    pub(super) fn eligible_domain_count(&self) -> usize {
+        self.eligible_domain_count
     }
 
     /// Whether there are no pods at all.
     pub(super) fn is_empty(&self) -> bool {
-        self.pods <= 0
+        self.total_pods <= 0
     }
 }
 

@@ -55,7 +55,8 @@ pub(super) fn node(name: &str, cpu: &str, memory: &str) -> (&'static str, Value)
     ("nodes", object)
 }
 
-pub(super) fn with(mut object: (&'static str, Value), patch: Value) -> (&'static str, Value) {
+/// Applies a JSON merge patch to the object in a pair of (key prefix, object).
+pub(super) fn patched(mut object: (&'static str, Value), patch: Value) -> (&'static str, Value) {
     json_patch::merge(&mut object.1, &patch);
     object
 }
@@ -83,14 +84,16 @@ pub(super) fn replicas(owner: &str, count: usize, spec: &Value) -> Vec<(ObjectKe
     (0..count).map(replica).collect()
 }
 
-fn requesting(cpu: &str, memory: &str) -> Value {
+/// A pod spec with one container that requests these resources.
+fn spec_with_requests(cpu: &str, memory: &str) -> Value {
     json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu, "memory": memory}}}]})
 }
 
-fn run(cache: &Cache, pods: &[(ObjectKey, Arc<Pod>)]) -> Plan {
+fn make_plan(cache: &Cache, pods: &[(ObjectKey, Arc<Pod>)]) -> Plan {
     plan(&Cluster::of(cache), pods, &mut StdRng::seed_from_u64(3))
 }
 
+/// The number of pods that the plan binds to each node, in ascending order. Nodes without pods are left out.
 fn pods_per_node(plan: &Plan) -> Vec<usize> {
     let mut pods_per_node = BTreeMap::<&str, usize>::new();
     for binding in &plan.bindings {
@@ -102,7 +105,7 @@ fn pods_per_node(plan: &Plan) -> Vec<usize> {
 }
 
 fn failure_message(cache: &Cache, spec: Value) -> String {
-    let plan = run(cache, &[pod("p", spec)]);
+    let plan = make_plan(cache, &[pod("p", spec)]);
     assert!(plan.bindings.is_empty(), "{plan:?}");
     plan.unschedulable[0].1.clone()
 }
@@ -143,13 +146,16 @@ fn pods_spread_over_unequal_nodes_and_batches() {
 
 #[test]
 fn a_pod_without_a_controller_goes_to_the_least_loaded_node() {
-    let busy = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": requesting("2", "1Gi")["containers"]}});
+    let busy = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": spec_with_requests("2", "1Gi")["containers"]}});
     let cache = cache(&[
         node("n1", "4", "8Gi"),
         node("n2", "4", "8Gi"),
         ("pods", busy),
     ]);
-    assert_eq!(run(&cache, &[pod("p", json!({}))]).bindings[0].node, "n2");
+    assert_eq!(
+        make_plan(&cache, &[pod("p", json!({}))]).bindings[0].node,
+        "n2"
+    );
 }
 
 /// Node n2 has the image, because a finished pod used the image there.
@@ -164,14 +170,17 @@ fn a_pod_prefers_the_node_with_its_image_if_the_load_is_similar() {
     busy["nodeName"] = json!("n2");
     let busy = json!({"metadata": {"name": "c", "namespace": "default"}, "spec": busy});
     let mut objects: Vec<_> = nodes.into_iter().chain([("pods", finished)]).collect();
-    let next = || [pod("p", container("backup:1", "100m"))];
+    let next_pods = || [pod("p", container("backup:1", "100m"))];
     for seed in 0..9 {
         let cluster = Cluster::of(&cache(&objects));
-        let plan = plan(&cluster, &next(), &mut StdRng::seed_from_u64(seed));
+        let plan = plan(&cluster, &next_pods(), &mut StdRng::seed_from_u64(seed));
         assert_eq!(plan.bindings[0].node, "n2");
     }
     objects.push(("pods", busy));
-    assert_ne!(run(&cache(&objects), &next()).bindings[0].node, "n2");
+    assert_ne!(
+        make_plan(&cache(&objects), &next_pods()).bindings[0].node,
+        "n2"
+    );
 }
 
 #[test]
@@ -180,11 +189,11 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
         json!({"spec": {"taints": [{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]}});
     let nodes = cache(&[
         node("n1", "1", "8Gi"),
-        with(node("n2", "8", "8Gi"), taint.clone()),
-        with(node("n3", "8", "8Gi"), taint),
+        patched(node("n2", "8", "8Gi"), taint.clone()),
+        patched(node("n3", "8", "8Gi"), taint),
     ]);
     assert_eq!(
-        failure_message(&nodes, requesting("2", "1Gi")),
+        failure_message(&nodes, spec_with_requests("2", "1Gi")),
         "0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {gpu: yes}."
     );
     assert_eq!(
@@ -201,12 +210,12 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
     let taint = |n| json!({"key": format!("k{n}"), "value": "v", "effect": "NoSchedule"});
     let tainted_node = |n| {
         let taints = json!({"spec": {"taints": [taint(n)]}});
-        with(node(&format!("n{n}"), "8", "8Gi"), taints)
+        patched(node(&format!("n{n}"), "8", "8Gi"), taints)
     };
     let nodes: Vec<_> = (0..30).map(tainted_node).collect();
-    let many = failure_message(&cache(&nodes), json!({}));
-    assert!(many.ends_with("and 20 other reasons."), "{many}");
-    let cordoned = with(
+    let message = failure_message(&cache(&nodes), json!({}));
+    assert!(message.ends_with("and 20 other reasons."), "{message}");
+    let cordoned = patched(
         node("n1", "1", "1Gi"),
         json!({"spec": {"unschedulable": true}}),
     );
@@ -218,22 +227,22 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
         json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
     assert_eq!(
         failure_message(
-            &cache(&[with(node("n1", "1", "1Gi"), unknown_status)]),
+            &cache(&[patched(node("n1", "1", "1Gi"), unknown_status)]),
             json!({})
         ),
         "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/not-ready: }."
     );
-    let full = with(
+    let full = patched(
         node("n1", "1", "1Gi"),
         json!({"status": {"allocatable": {"pods": "0"}}}),
     );
     assert_eq!(
-        failure_message(&cache(&[full]), requesting("2", "2Gi")),
+        failure_message(&cache(&[full]), spec_with_requests("2", "2Gi")),
         "0/1 nodes are available: 1 Insufficient cpu, 1 Insufficient memory, 1 Too many pods."
     );
 }
 
-/// The pods tolerate all taints, so only the `eviction` filter can reject the node.
+/// The pods tolerate all taints, so only the `termination_notice` filter can reject the node.
 #[test]
 fn a_pod_with_a_controller_avoids_a_node_with_a_termination_notice() {
     let notice = json!({"incarnation": "0a", "since": "2026-01-01T00:00:00Z", "deadline": "2026-01-01T00:00:30Z"});
@@ -241,25 +250,25 @@ fn a_pod_with_a_controller_avoids_a_node_with_a_termination_notice() {
     let annotations =
         json!({"kagero.dev/incarnation": "0a", "kagero.dev/eviction": notice.as_str()});
     let taint = json!({"key": "kagero.dev/evicting", "effect": "NoSchedule"});
-    let evicting = json!({
+    let notice_patch = json!({
         "metadata": {"annotations": annotations},
         "spec": {"unschedulable": true, "taints": [taint]},
     });
     let tolerate_all = json!({"tolerations": [{"operator": "Exists"}]});
-    let evicting = || with(node("n1", "64", "64Gi"), evicting.clone());
-    let single_node = cache(&[evicting()]);
-    let plan = run(&single_node, &replicas("web", 1, &tolerate_all));
+    let node_with_notice = || patched(node("n1", "64", "64Gi"), notice_patch.clone());
+    let single_node = cache(&[node_with_notice()]);
+    let plan = make_plan(&single_node, &replicas("web", 1, &tolerate_all));
     assert_eq!(
         plan.unschedulable[0].1,
         "0/1 nodes are available: 1 node(s) had a termination notice."
     );
-    let both = cache(&[evicting(), node("n2", "1", "1Gi")]);
-    let plan = run(&both, &replicas("web", 3, &tolerate_all));
+    let two_nodes = cache(&[node_with_notice(), node("n2", "1", "1Gi")]);
+    let plan = make_plan(&two_nodes, &replicas("web", 3, &tolerate_all));
     assert!(plan.bindings.iter().all(|b| b.node == "n2"), "{plan:?}");
     assert_eq!(plan.bindings.len(), 3);
-    // This pod has no controller that replaces it.
+    // A pod without a controller is not replaced, so it may use the node.
     assert_eq!(
-        run(&single_node, &[pod("p", tolerate_all)]).bindings[0].node,
+        make_plan(&single_node, &[pod("p", tolerate_all)]).bindings[0].node,
         "n1"
     );
 }
@@ -267,7 +276,10 @@ fn a_pod_with_a_controller_avoids_a_node_with_a_termination_notice() {
 #[test]
 fn a_batch_never_exceeds_the_capacity_of_nodes() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "1500m", "8Gi")]);
-    let plan = run(&cache, &replicas("web", 10, &requesting("500m", "1Mi")));
+    let plan = make_plan(
+        &cache,
+        &replicas("web", 10, &spec_with_requests("500m", "1Mi")),
+    );
     assert_eq!(pods_per_node(&plan), [3, 4]);
     assert_eq!(plan.unschedulable.len(), 3);
     assert_eq!(
@@ -276,34 +288,40 @@ fn a_batch_never_exceeds_the_capacity_of_nodes() {
     );
 }
 
+/// A pod is unschedulable if other pods have requested all CPU of the nodes.
 #[test]
 fn schedule_by_cpu() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "2", "8Gi")]);
-    let plan = run(&cache, &replicas("filler", 5, &requesting("1", "1Mi")));
+    let plan = make_plan(
+        &cache,
+        &replicas("filler", 5, &spec_with_requests("1", "1Mi")),
+    );
     assert_eq!(pods_per_node(&plan), [2, 2]);
     let why = "0/2 nodes are available: 2 Insufficient cpu.";
     assert_eq!(plan.unschedulable[0].1, why);
 }
 
+/// A pod runs on the node that matches its `nodeSelector`. The pod is unschedulable if no node matches.
 #[test]
 fn schedule_selector_match_and_schedule_selector_no_match() {
     let labelled = json!({"metadata": {"labels": {"example.com/e2e": "42"}}});
     let cache = cache(&[
         node("n1", "2", "8Gi"),
-        with(node("n2", "2", "8Gi"), labelled),
+        patched(node("n2", "2", "8Gi"), labelled),
     ]);
-    let select = |value: &str| {
+    let plan_with_selector = |value: &str| {
         let spec = json!({"nodeSelector": {"example.com/e2e": value}});
-        run(&cache, &[pod("p", spec)])
+        make_plan(&cache, &[pod("p", spec)])
     };
-    assert_eq!(select("42").bindings[0].node, "n2");
-    let message = &select("nonempty").unschedulable[0].1;
+    assert_eq!(plan_with_selector("42").bindings[0].node, "n2");
+    let message = &plan_with_selector("nonempty").unschedulable[0].1;
     assert!(message.ends_with("2 node(s) didn't match Pod's node affinity/selector."));
 }
 
+/// A host port on all addresses conflicts with the same port on one address.
 #[test]
 fn schedule_hostport_conflict() {
-    let port = |name, address| {
+    let pod_with_port = |name, address| {
         let port =
             json!({"containerPort": 80, "hostPort": 54322, "hostIP": address, "protocol": "TCP"});
         pod(
@@ -312,9 +330,12 @@ fn schedule_hostport_conflict() {
         )
     };
     let single_node = cache(&[node("n1", "4", "8Gi")]);
-    let plan = run(
+    let plan = make_plan(
         &single_node,
-        &[port("a", "0.0.0.0"), port("b", "127.0.0.1")],
+        &[
+            pod_with_port("a", "0.0.0.0"),
+            pod_with_port("b", "127.0.0.1"),
+        ],
     );
     assert_eq!((plan.bindings.len(), plan.unschedulable.len()), (1, 1));
 }
@@ -324,7 +345,7 @@ fn a_host_port_is_assigned_once_per_node() {
     let cache = cache(&[node("n1", "4", "8Gi"), node("n2", "4", "8Gi")]);
     let port =
         json!({"containers": [{"name": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}]});
-    let plan = run(&cache, &replicas("web", 3, &port));
+    let plan = make_plan(&cache, &replicas("web", 3, &port));
     assert_eq!(pods_per_node(&plan), [1, 1]);
     assert_eq!(
         plan.unschedulable[0].1,
@@ -332,9 +353,10 @@ fn a_host_port_is_assigned_once_per_node() {
     );
 }
 
+/// Pods on one node may use the same host port if their addresses or protocols differ.
 #[test]
 fn hostport_no_conflict() {
-    let port = |name, address, protocol| {
+    let pod_with_port = |name, address, protocol| {
         let port =
             json!({"containerPort": 80, "hostPort": 80, "hostIP": address, "protocol": protocol});
         pod(
@@ -342,34 +364,46 @@ fn hostport_no_conflict() {
             json!({"containers": [{"name": "c", "ports": [port]}]}),
         )
     };
-    let all = [
-        port("a", "127.0.0.1", "TCP"),
-        port("b", "10.0.0.1", "TCP"),
-        port("c", "10.0.0.1", "UDP"),
+    let pods = [
+        pod_with_port("a", "127.0.0.1", "TCP"),
+        pod_with_port("b", "10.0.0.1", "TCP"),
+        pod_with_port("c", "10.0.0.1", "UDP"),
     ];
     let single_node = cache(&[node("n1", "4", "8Gi")]);
-    assert_eq!(run(&single_node, &all).bindings.len(), 3);
+    assert_eq!(make_plan(&single_node, &pods).bindings.len(), 3);
 }
 
 #[test]
 fn soft_taints_and_preferences_decide_among_feasible_nodes() {
     let soft = json!({"spec": {"taints": [{"key": "a", "effect": "PreferNoSchedule"}]}});
-    let nodes = cache(&[node("n1", "1", "1Gi"), with(node("n2", "64", "64Gi"), soft)]);
-    assert_eq!(run(&nodes, &[pod("p", json!({}))]).bindings[0].node, "n1");
+    let nodes = cache(&[
+        node("n1", "1", "1Gi"),
+        patched(node("n2", "64", "64Gi"), soft),
+    ]);
+    assert_eq!(
+        make_plan(&nodes, &[pod("p", json!({}))]).bindings[0].node,
+        "n1"
+    );
     let term = json!({"weight": 1, "preference": {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"]}]}});
     let affinity = json!({"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [term]}}});
     let nodes = cache(&[node("n1", "1", "1Gi"), node("n2", "64", "64Gi")]);
-    assert_eq!(run(&nodes, &[pod("p", affinity)]).bindings[0].node, "n1");
+    assert_eq!(
+        make_plan(&nodes, &[pod("p", affinity)]).bindings[0].node,
+        "n1"
+    );
 }
 
 #[test]
-fn the_more_important_pod_goes_first() {
+fn the_pod_with_the_higher_priority_is_placed_first() {
     let cache = cache(&[node("n1", "1", "1Gi")]);
-    let mut important = requesting("1", "1Mi");
+    let mut important = spec_with_requests("1", "1Mi");
     important["priority"] = json!(10);
-    let plan = run(
+    let plan = make_plan(
         &cache,
-        &[pod("a", requesting("1", "1Mi")), pod("b", important)],
+        &[
+            pod("a", spec_with_requests("1", "1Mi")),
+            pod("b", important),
+        ],
     );
     assert_eq!(plan.bindings[0].pod.name, "b");
     assert_eq!(plan.unschedulable[0].0.name, "a");
@@ -377,11 +411,11 @@ fn the_more_important_pod_goes_first() {
 
 #[test]
 fn the_cluster_view_follows_changes_and_assumed_pods() {
-    let bound = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": requesting("1", "1Mi")["containers"]}});
-    let cache_with = cache(&[node("n1", "1", "1Gi"), ("pods", bound)]);
-    let cache_without = cache(&[node("n1", "1", "1Gi")]);
-    let mut cluster = Cluster::of(&cache_with);
-    let pending = [pod("p", requesting("1", "1Mi"))];
+    let bound = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": spec_with_requests("1", "1Mi")["containers"]}});
+    let cache_with_pod = cache(&[node("n1", "1", "1Gi"), ("pods", bound)]);
+    let cache_without_pod = cache(&[node("n1", "1", "1Gi")]);
+    let mut cluster = Cluster::of(&cache_with_pod);
+    let pending = [pod("p", spec_with_requests("1", "1Mi"))];
     let mut entropy = StdRng::seed_from_u64(1);
     assert!(plan(&cluster, &pending, &mut entropy).bindings.is_empty());
     let change = crate::resource::cache::Change {
@@ -394,33 +428,43 @@ fn the_cluster_view_follows_changes_and_assumed_pods() {
         labels_before: None,
     };
     assert_eq!(
-        cluster.apply_change(&change, &cache_without),
+        cluster.apply_change(&change, &cache_without_pod),
         Retry::All,
         "all pods should be retried after a pod has left"
     );
     assert_eq!(plan(&cluster, &pending, &mut entropy).bindings.len(), 1);
     cluster.assume(pending[0].0.clone(), &pending[0].1, "n1");
     assert!(
-        plan(&cluster, &[pod("q", requesting("1", "1Mi"))], &mut entropy)
-            .bindings
-            .is_empty()
+        plan(
+            &cluster,
+            &[pod("q", spec_with_requests("1", "1Mi"))],
+            &mut entropy
+        )
+        .bindings
+        .is_empty()
     );
-    cluster.withdraw(&cache_without, &pending[0].0);
+    cluster.end_assumption(&cache_without_pod, &pending[0].0);
     assert_eq!(plan(&cluster, &pending, &mut entropy).bindings.len(), 1);
 }
 
 #[test]
 fn devices_are_limited_to_what_a_node_reports() {
-    let bare = node("n1", "8", "32Gi");
+    let node_without_gpu = node("n1", "8", "32Gi");
     let spec =
         json!({"containers": [{"name": "c", "resources": {"requests": {"nvidia.com/gpu": "1"}}}]});
     assert_eq!(
-        failure_message(&cache(std::slice::from_ref(&bare)), spec.clone()),
+        failure_message(
+            &cache(std::slice::from_ref(&node_without_gpu)),
+            spec.clone()
+        ),
         "0/1 nodes are available: 1 Insufficient nvidia.com/gpu."
     );
     let allocatable = json!({"status": {"allocatable": {"nvidia.com/gpu": "2"}}});
-    let cache = cache(&[bare, with(node("n2", "8", "32Gi"), allocatable)]);
-    let plan = run(&cache, &replicas("web", 3, &spec));
+    let cache = cache(&[
+        node_without_gpu,
+        patched(node("n2", "8", "32Gi"), allocatable),
+    ]);
+    let plan = make_plan(&cache, &replicas("web", 3, &spec));
     let nodes: Vec<&str> = plan.bindings.iter().map(|b| b.node.as_str()).collect();
     assert_eq!(nodes, ["n2", "n2"]);
     assert_eq!(
@@ -429,13 +473,13 @@ fn devices_are_limited_to_what_a_node_reports() {
     );
 }
 
-/// A node that does not report its disk size accepts the pod.
+/// The last assertion shows that a node that does not report its disk size has no limit.
 #[test]
 fn the_disk_of_a_node_is_not_overcommitted() {
     let disk = json!({"status": {"allocatable": {"ephemeral-storage": "10Gi"}}});
-    let node_with_disk = with(node("n1", "8", "32Gi"), disk);
+    let node_with_disk = patched(node("n1", "8", "32Gi"), disk);
     let spec = json!({"containers": [{"name": "c", "resources": {"requests": {"ephemeral-storage": "4Gi"}}}]});
-    let plan = run(
+    let plan = make_plan(
         &cache(std::slice::from_ref(&node_with_disk)),
         &replicas("web", 3, &spec),
     );
@@ -444,8 +488,13 @@ fn the_disk_of_a_node_is_not_overcommitted() {
         plan.unschedulable[0].1,
         "0/1 nodes are available: 1 Insufficient ephemeral-storage."
     );
-    let both = cache(&[node_with_disk, node("n2", "8", "32Gi")]);
-    assert_eq!(run(&both, &replicas("web", 5, &spec)).bindings.len(), 5);
+    let two_nodes = cache(&[node_with_disk, node("n2", "8", "32Gi")]);
+    assert_eq!(
+        make_plan(&two_nodes, &replicas("web", 5, &spec))
+            .bindings
+            .len(),
+        5
+    );
 }
 
 #[test]
@@ -459,14 +508,14 @@ fn with_thousands_of_nodes_one_plan_places_only_some_distinct_pods() {
     let distinct: Vec<_> = (0..100)
         .map(|n| pod(&format!("p{n}"), spread.clone()))
         .collect();
-    let plan = run(&cache, &distinct);
+    let plan = make_plan(&cache, &distinct);
     let (placed, postponed) = (plan.bindings.len(), plan.postponed.len());
     assert!(
         placed > 20 && postponed > 20 && placed + postponed == 100,
         "{placed}"
     );
     let identical = replicas("web", 100, &json!({}));
-    assert_eq!(run(&cache, &identical).bindings.len(), 100);
+    assert_eq!(make_plan(&cache, &identical).bindings.len(), 100);
 }
 
 #[test]
@@ -490,11 +539,10 @@ fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
             )
         })
         .collect();
-    assert_eq!(
-        super::classes::classes(&pods, false, &mut Vec::new()).len(),
-        1
-    );
-    assert_eq!(pods_per_node(&run(&cache, &pods)), [10, 10, 10]);
+    let has_single_pod_rules = false;
+    let classes = super::classes::classes(&pods, has_single_pod_rules, &mut Vec::new());
+    assert_eq!(classes.len(), 1);
+    assert_eq!(pods_per_node(&make_plan(&cache, &pods)), [10, 10, 10]);
 }
 
 /// Each pod has 20,000 ports, and each port counts as a requirement. So one plan places a few pods and postpones the
@@ -513,6 +561,6 @@ fn pods_with_very_many_requirements_are_planned_in_small_batches() {
             )
         })
         .collect();
-    let plan = run(&cache, &pods);
+    let plan = make_plan(&cache, &pods);
     assert_eq!((plan.bindings.len(), plan.postponed.len()), (3, 47));
 }

@@ -20,22 +20,22 @@ const CACHED_MAPS_MAX: usize = 8;
 /// Adding this many nodes to a map takes as long as checking whether one pod fits on one node.
 const NODES_PER_CHECK: usize = 8;
 
-/// Defines the nodes whose pods count for a topology spread constraint.
+/// Defines which nodes are eligible for a topology spread constraint. Only the pods on eligible nodes are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NodeInclusion {
-    /// Whether the constraint is `DoNotSchedule` rather than `ScheduleAnyway`. A node counts only if it has the
-    /// topology keys of all constraints with the same value of `required`.
-    required: bool,
-    /// If true, a node counts only if it matches the pod's node affinity.
+    /// Whether the constraint is `DoNotSchedule` rather than `ScheduleAnyway`. A node is eligible only if it has the
+    /// topology keys of all the pod's constraints that have the same `whenUnsatisfiable`.
+    is_required: bool,
+    /// If true, a node is eligible only if it matches the pod's node affinity.
     honors_affinity: bool,
-    /// If true, a node counts only if the pod tolerates the node's taints.
+    /// If true, a node is eligible only if the pod tolerates the node's taints.
     honors_taints: bool,
 }
 
 impl NodeInclusion {
     pub(super) fn of(constraint: &TopologySpreadConstraint) -> Self {
         Self {
-            required: constraint.when_unsatisfiable != "ScheduleAnyway",
+            is_required: constraint.when_unsatisfiable != "ScheduleAnyway",
             honors_affinity: constraint.node_affinity_policy.as_deref() != Some("Ignore"),
             honors_taints: constraint.node_taints_policy.as_deref() == Some("Honor"),
         }
@@ -49,7 +49,8 @@ impl NodeInclusion {
     }
 }
 
-/// What a rule about other pods needs from the map: a topology key and, for topology spread, which nodes count.
+/// What one affinity term or topology spread constraint needs from the map: (topology key, which nodes are eligible).
+/// The second element is `None` for an affinity term.
 pub(super) type TopologyQuery<'a> = (&'a str, Option<NodeInclusion>);
 
 /// One topology: the values of a label are its domains.
@@ -71,19 +72,20 @@ pub(super) struct TopologyMap {
     /// The nodes' names, sorted.
     names: Arc<[Arc<str>]>,
     topologies: Vec<Topology>,
-    /// For each [`NodeInclusion`] and each node: whether the pods on the node count for topology spread.
-    included: BTreeMap<NodeInclusion, Vec<bool>>,
-    /// Nodes with the same domain in all wide topologies.
+    /// For each [`NodeInclusion`] and each node: whether the node is eligible.
+    eligible_nodes: BTreeMap<NodeInclusion, Vec<bool>>,
+    /// The nodes of each group. The nodes of one group have the same domain in all wide topologies.
     groups: Vec<Vec<usize>>,
+    /// The index of each node's group.
     group_of: Vec<usize>,
 }
 
 impl TopologyMap {
     fn of(cluster: &Cluster, pod: &Pod, queries: &[TopologyQuery<'_>]) -> Self {
-        let names = cluster.names().clone();
-        // Most pods have no rules about other pods.
+        let names = cluster.node_names().clone();
+        // Most pods have no rules about other pods. For such a pod, no node has to be read.
         let node_count = if queries.is_empty() { 0 } else { names.len() };
-        let nodes = (0..node_count).filter_map(|at| cluster.state(at).node.as_deref());
+        let nodes = (0..node_count).filter_map(|index| cluster.node_state(index).node.as_deref());
         let nodes: Vec<&Node> = nodes.collect();
         let mut topology_map = Self {
             group_of: vec![0; names.len()],
@@ -94,22 +96,22 @@ impl TopologyMap {
             if !topology_map
                 .topologies
                 .iter()
-                .any(|known| known.key == *key)
+                .any(|topology| topology.key == *key)
             {
                 topology_map.topologies.push(Topology::of(key, &nodes));
             }
             let Some(inclusion) = inclusion else { continue };
-            let same_type_queries = queries
+            let same_strictness_queries = queries
                 .iter()
-                .filter(|(_, other)| other.is_some_and(|o| o.required == inclusion.required));
-            let keys: Vec<&str> = same_type_queries.map(|(key, _)| *key).collect();
-            let is_included = |node: &&Node| {
+                .filter(|(_, other)| other.is_some_and(|o| o.is_required == inclusion.is_required));
+            let keys: Vec<&str> = same_strictness_queries.map(|(key, _)| *key).collect();
+            let is_eligible = |node: &&Node| {
                 keys.iter().all(|key| label(node, key).is_some()) && inclusion.includes(pod, node)
             };
             topology_map
-                .included
+                .eligible_nodes
                 .entry(*inclusion)
-                .or_insert_with(|| nodes.iter().map(is_included).collect());
+                .or_insert_with(|| nodes.iter().map(is_eligible).collect());
         }
         topology_map.build_groups();
         topology_map
@@ -128,12 +130,13 @@ impl TopologyMap {
         for index in order {
             let topology = &mut self.topologies[index];
             let domain_count = topology.domain_count;
+            // The topology is wide if `group_count * domain_count` does not exceed the average size of its domains.
             topology.is_wide = group_count * domain_count * domain_count <= node_count;
             if topology.is_wide && domain_count > 0 {
                 let mut group_ids = BTreeMap::new();
                 for (group, node_domain) in self.group_of.iter_mut().zip(&topology.domain_of) {
-                    let next = group_ids.len();
-                    *group = *group_ids.entry((*group, *node_domain)).or_insert(next);
+                    let next_id = group_ids.len();
+                    *group = *group_ids.entry((*group, *node_domain)).or_insert(next_id);
                 }
                 group_count = group_ids.len();
             }
@@ -167,7 +170,7 @@ impl TopologyMap {
     }
 
     /// The index of the topology with this key.
-    pub(super) fn topology(&self, key: &str) -> usize {
+    pub(super) fn topology_index(&self, key: &str) -> usize {
         let mut topologies = self.topologies.iter();
         let index = topologies.position(|topology| topology.key == key);
         index.expect("the map was built with all topology keys of this pod")
@@ -186,9 +189,9 @@ impl TopologyMap {
             .flatten()
     }
 
-    /// Whether the pods of a node count.
-    pub(super) fn is_included(&self, inclusion: Option<NodeInclusion>, node: usize) -> bool {
-        inclusion.is_none_or(|inclusion| self.included[&inclusion][node])
+    /// Whether a node is eligible. If `inclusion` is `None`, all nodes are eligible.
+    pub(super) fn is_eligible(&self, inclusion: Option<NodeInclusion>, node: usize) -> bool {
+        inclusion.is_none_or(|inclusion| self.eligible_nodes[&inclusion][node])
     }
 
     /// The initial counts of a topology: zero for each domain that has an eligible node, and `None` for the others.
@@ -202,9 +205,12 @@ impl TopologyMap {
             return vec![Some(0); topology.domain_count];
         };
         let mut counts = vec![None; topology.domain_count];
-        for (node_domain, is_included) in topology.domain_of.iter().zip(&self.included[&inclusion])
+        for (node_domain, is_eligible) in topology
+            .domain_of
+            .iter()
+            .zip(&self.eligible_nodes[&inclusion])
         {
-            if let Some(domain) = node_domain.filter(|_| *is_included) {
+            if let Some(domain) = node_domain.filter(|_| *is_eligible) {
                 counts[domain] = Some(0);
             }
         }
@@ -214,13 +220,13 @@ impl TopologyMap {
     /// The given node, and all nodes that share a domain with it in a topology that is not wide. The cost of these
     /// nodes changes when a pod is placed on the given node.
     pub(super) fn affected_nodes(&self, node: usize) -> Vec<usize> {
-        let narrow = self.topologies.iter().filter(|topology| !topology.is_wide);
-        let nodes_by_domain = narrow.filter_map(|topology| {
+        let narrow_topologies = self.topologies.iter().filter(|topology| !topology.is_wide);
+        let shared_domains = narrow_topologies.filter_map(|topology| {
             let domain = topology.domain_of.get(node).copied().flatten()?;
             topology.nodes_by_domain.get(domain)
         });
         let mut affected_nodes: Vec<usize> =
-            nodes_by_domain.flatten().copied().chain([node]).collect();
+            shared_domains.flatten().copied().chain([node]).collect();
         affected_nodes.sort_unstable();
         affected_nodes.dedup();
         affected_nodes
@@ -232,8 +238,8 @@ impl Topology {
         let mut domain_ids = BTreeMap::new();
         let domain_of = nodes.iter().map(|node| {
             let value = label(node, key)?;
-            let next = domain_ids.len();
-            Some(*domain_ids.entry(value).or_insert(next))
+            let next_id = domain_ids.len();
+            Some(*domain_ids.entry(value).or_insert(next_id))
         });
         let domain_of: Vec<_> = domain_of.collect();
         let domain_count = domain_ids.len();
@@ -264,14 +270,14 @@ pub(super) fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     node.metadata.labels.as_ref()?.get(key).map(String::as_str)
 }
 
-/// The cached maps of one plan, newest last.
+/// The cached maps of one plan, newest last. Each map is stored with the pod and the queries for which it was built.
 #[derive(Default)]
 pub(super) struct TopologyMaps<'a>(Vec<(&'a Pod, Vec<TopologyQuery<'a>>, Arc<TopologyMap>)>);
 
 impl<'a> TopologyMaps<'a> {
     /// Returns the map for a pod and its rules. Also returns the work of building the map, in node checks; the work is
     /// 0 if the map was cached.
-    pub(super) fn find(
+    pub(super) fn get_or_build(
         &mut self,
         cluster: &Cluster,
         pod: &'a Pod,
@@ -300,13 +306,14 @@ fn have_same_eligible_nodes(one: &Pod, other: &Pod) -> bool {
     let (Some(one_spec), Some(other_spec)) = (&one.spec, &other.spec) else {
         return false;
     };
+    // The QoS class matters, because a pod that is not `BestEffort` always tolerates the taint for memory pressure.
     let qos_class = |pod: &Pod| {
         pod.status
             .as_ref()
             .and_then(|status| status.qos_class.clone())
     };
     one_spec.node_selector == other_spec.node_selector
-        && affinity::of(one_spec) == affinity::of(other_spec)
+        && affinity::node_affinity(one_spec) == affinity::node_affinity(other_spec)
         && one_spec.tolerations == other_spec.tolerations
         && qos_class(one) == qos_class(other)
 }

@@ -12,16 +12,17 @@ use super::neighbours::TRAITS_PER_CHECK;
 use crate::resource::ObjectKey;
 use crate::resource::cache::storage::claims_of;
 
-/// Checking this many requirements on a node's taints and labels takes as long as the rest of a node check.
+/// Checking this many requirements, such as tolerations, takes as long as one node check (see [`estimate_checks`]).
 const REQUIREMENTS_PER_CHECK: usize = 4;
-/// The estimate for a plan whose work is unknown, in node checks. It is so high that the plan runs on another thread.
-const UNKNOWN_CHECKS: usize = 1_000_000;
+/// The estimate for a plan whose work is unknown, in node checks. The value is so high that the caller makes the plan
+/// on a worker thread.
+const UNKNOWN_WORK_CHECKS: usize = 1_000_000;
 
 /// An upper bound for the work of planning these pods. The unit is a node check: the work of checking whether a simple
 /// pod fits on one node.
 pub fn estimate_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
     if reads_other_objects(cluster, pending) {
-        return UNKNOWN_CHECKS;
+        return UNKNOWN_WORK_CHECKS;
     }
     let node_count = cluster.nodes.len();
     let pods = pending.iter();
@@ -35,13 +36,9 @@ fn reads_other_objects(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> 
     pending
         .iter()
         .any(|(_, pod)| claims_of(pod).next().is_some())
-        || cluster.nominated().next().is_some()
+        || cluster.nominated_pods().next().is_some()
         || cluster.pod_index.has_terms()
-        || cluster
-            .storage
-            .list::<PodDisruptionBudget>()
-            .next()
-            .is_some()
+        || cluster.cache.list::<PodDisruptionBudget>().next().is_some()
 }
 
 /// The cost of checking whether this pod fits on one node. A simple pod costs 1.
@@ -54,8 +51,8 @@ pub(super) fn check_cost(pod: &Pod) -> usize {
 
 /// An upper bound for the work of finding the pods that this pod's rules select, in node checks.
 fn selector_cost(cluster: &Cluster, pod: &Pod) -> usize {
-    let rules = pod.spec.as_ref().map_or(0, pod_rule_count);
-    cluster.pod_index.len() * rules / TRAITS_PER_CHECK
+    let rule_count = pod.spec.as_ref().map_or(0, pod_rule_count);
+    cluster.pod_index.len() * rule_count / TRAITS_PER_CHECK
 }
 
 /// Whether the choice of a node for this pod depends on other pods, through affinity or topology spread.
@@ -99,8 +96,8 @@ fn node_requirement_count(spec: &PodSpec) -> usize {
     tolerations + labels + affinity::requirement_count(spec)
 }
 
-/// The total number of a pod's requirements. The scheduler uses this number so that a pod with tens of thousands of
-/// requirements does not delay other pods.
+/// The total number of a pod's requirements, including its containers, resource requests and ports. The scheduler
+/// limits this number per plan, so that a pod with tens of thousands of requirements does not delay other pods.
 pub(super) fn requirement_count(pod: &Pod) -> usize {
     let Some(spec) = &pod.spec else { return 0 };
     let containers = spec.containers.iter();
@@ -125,21 +122,23 @@ mod tests {
 
     #[test]
     fn the_work_is_unknown_if_a_plan_reads_other_objects() {
-        let estimate = |other: Option<(&'static str, Value)>, spec: Value| {
+        let estimate = |other_object: Option<(&'static str, Value)>, spec: Value| {
             let mut objects = vec![node("n1", "4", "4Gi")];
-            objects.extend(other);
+            objects.extend(other_object);
             let cache = cache(&objects);
-            estimate_checks(&Cluster::of(&cache).with_storage(&cache), &[pod("p", spec)])
+            estimate_checks(&Cluster::of(&cache).with_cache(&cache), &[pod("p", spec)])
         };
         assert_eq!(estimate(None, json!({})), 1);
         let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});
-        assert_eq!(estimate(None, json!({"volumes": [volume]})), UNKNOWN_CHECKS);
+        assert_eq!(
+            estimate(None, json!({"volumes": [volume]})),
+            UNKNOWN_WORK_CHECKS
+        );
         let meta = json!({"name": "other", "namespace": "default"});
-        let apart =
+        let anti_affinity =
             json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "a"}]});
-        let spec =
-            json!({"containers": [], "nodeName": "n1", "affinity": {"podAntiAffinity": apart}});
-        for other in [
+        let spec = json!({"containers": [], "nodeName": "n1", "affinity": {"podAntiAffinity": anti_affinity}});
+        for other_object in [
             ("pods", json!({"metadata": meta, "spec": spec})),
             (
                 "pods",
@@ -147,7 +146,7 @@ mod tests {
             ),
             ("poddisruptionbudgets.policy", json!({"metadata": meta})),
         ] {
-            assert_eq!(estimate(Some(other), json!({})), UNKNOWN_CHECKS);
+            assert_eq!(estimate(Some(other_object), json!({})), UNKNOWN_WORK_CHECKS);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! [`Store`], the state machine: applies one command after the other.
 //!
-//! Applying cannot fail: every committed command has an [`Outcome`], the same on every replica. [`Command::decode`]
-//! refuses commands that cannot be read.
+//! Applying cannot fail: every committed command has an [`Outcome`], which is the same on every replica. A command that
+//! cannot be read never gets here, because [`Command::decode`] refuses it.
 
 use super::history::History;
 use super::outcomes::Outcomes;
@@ -20,13 +20,13 @@ const EPOCH_REVISION_BITS: u32 = 40;
 pub struct Applied {
     /// The answer to the proposer.
     pub outcome: Outcome,
-    /// The changes; none after a conflict or for a repeated proposal.
+    /// The changes that the command made. The list is empty after a conflict and for a repeated proposal.
     pub events: Vec<Event>,
 }
 
 /// The size of a store's watch history and outcome table, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub struct StoreUsage {
     /// Events in the watch history.
     pub history_events: usize,
     /// Bytes that only the history keeps in memory.
@@ -37,7 +37,8 @@ pub struct Usage {
 
 /// The state machine.
 ///
-/// Invariant: neither the history's newest event nor the history's `floor` is later than the view's revision.
+/// Invariant: the history's newest event and the oldest revision from which a watch can start are both at or before the
+/// view's revision.
 #[derive(Debug, Default)]
 pub struct Store {
     pub(super) view: View,
@@ -56,7 +57,7 @@ impl Store {
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         let Snapshot { view, outcomes } = snapshot::decode(snapshot)?;
         Ok(Self {
-            history: History::after(view.revision()),
+            history: History::starting_after(view.revision()),
             view,
             outcomes,
         })
@@ -69,7 +70,7 @@ impl Store {
         self
     }
 
-    /// The current state. O(1).
+    /// The current state. Taking a view is O(1).
     pub fn view(&self) -> View {
         self.view.clone()
     }
@@ -79,7 +80,7 @@ impl Store {
         self.view.revision()
     }
 
-    /// The current replicated state. O(1); only encoding it takes time.
+    /// The current replicated state. Taking a snapshot is O(1); only encoding the snapshot takes time.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             view: self.view.clone(),
@@ -94,8 +95,8 @@ impl Store {
     }
 
     /// The size of the history and of the outcome table.
-    pub fn usage(&self) -> Usage {
-        Usage {
+    pub fn usage(&self) -> StoreUsage {
+        StoreUsage {
             history_events: self.history.len(),
             history_bytes: self.history.bytes(),
             outcomes: self.outcomes.len(),
@@ -118,6 +119,7 @@ impl Store {
     }
 
     /// Starts a new epoch of the cluster: applies `operations` at the epoch's first revision, and clears the history.
+    /// Returns the store's new revision.
     ///
     /// Writes that were acknowledged in the previous epoch may be lost, so no watch may continue from a revision of
     /// that epoch. This change does not go through the Raft log. It prepares the state from which every replica of the
@@ -164,10 +166,12 @@ impl Store {
         events
     }
 
-    /// The first comparison that fails, if any.
+    /// Returns an [`Outcome::Conflict`] for the first comparison that fails, if any.
     fn find_conflict(&self, transaction: &Transaction) -> Option<Outcome> {
         transaction.compare.iter().find_map(|compare| {
-            let actual = self.view.get(&compare.key).map_or(0, |r| r.mod_revision);
+            // A key that does not exist has the revision 0.
+            let record = self.view.get(&compare.key);
+            let actual = record.map_or(0, |record| record.mod_revision);
             (actual != compare.mod_revision).then(|| Outcome::Conflict {
                 key: compare.key.clone(),
                 actual,
@@ -223,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_keeps_the_bounds_of_its_history() {
+    fn a_new_epoch_keeps_the_limits_of_the_history() {
         let bounds = HistoryBounds {
             events_max: 1,
             ..HistoryBounds::default()
@@ -236,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_never_lowers_the_revision_and_survives_a_snapshot() {
+    fn a_new_epoch_never_lowers_the_revision_and_a_snapshot_keeps_that_revision() {
         let mut store = Store::new();
         store.begin_epoch(2, &[]);
         store.apply(&command(1, "a"));
@@ -250,8 +254,8 @@ mod tests {
     #[test]
     fn a_new_epoch_keeps_the_outcomes_of_the_previous_epoch() {
         let mut store = Store::new();
-        let before = store.apply(&command(1, "a")).outcome;
+        let first_outcome = store.apply(&command(1, "a")).outcome;
         store.begin_epoch(1, &[]);
-        assert_eq!(store.apply(&command(1, "a")).outcome, before);
+        assert_eq!(store.apply(&command(1, "a")).outcome, first_outcome);
     }
 }

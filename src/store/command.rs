@@ -30,12 +30,12 @@ pub enum CommandError {
     /// A newer version of this program wrote the command.
     #[error("command version {0} is unknown (this program reads {COMMAND_VERSION})")]
     UnknownVersion(u8),
-    /// Not MessagePack, or with an operation or a field that this program does not know.
+    /// The bytes are not MessagePack, or they contain an operation or a field that this program does not know.
     #[error("unreadable command: {0}")]
     Unreadable(#[from] rmp_serde::decode::Error),
     /// There are more bytes after the command.
     #[error("unexpected bytes after the command")]
-    Trailing,
+    TrailingBytes,
 }
 
 impl Command {
@@ -51,13 +51,16 @@ impl Command {
     /// An upper bound for the encoded size. The bound must be close to the real size, because the log keeps the whole
     /// buffer in memory, including unused capacity.
     fn size_hint(&self) -> usize {
-        let compare = self.transaction.compare.iter().map(|c| c.key.len());
-        let operations = self.transaction.operations.iter().map(|o| match o {
+        let comparisons = self.transaction.compare.iter();
+        let comparison_sizes = comparisons.map(|compare| compare.key.len());
+        let operations = self.transaction.operations.iter();
+        let operation_sizes = operations.map(|operation| match operation {
             Operation::Put { key, value } => key.len() + value.len(),
             Operation::Delete { key } => key.len(),
         });
         let with_overhead = |bytes| bytes + PART_OVERHEAD_BYTES;
-        COMMAND_OVERHEAD_BYTES + compare.chain(operations).map(with_overhead).sum::<usize>()
+        let part_sizes = comparison_sizes.chain(operation_sizes);
+        COMMAND_OVERHEAD_BYTES + part_sizes.map(with_overhead).sum::<usize>()
     }
 
     /// Reads the output of [`Self::encode`]. Values are copied, so that they do not keep the whole log entry in memory.
@@ -68,11 +71,12 @@ impl Command {
         }
         let mut reader = rmp_serde::Deserializer::from_read_ref(body);
         let command = Self::deserialize(&mut reader)?;
+        // Try to read one more value. This must fail because the input has ended.
         match <()>::deserialize(&mut reader) {
-            Err(decode::Error::InvalidMarkerRead(end)) if end.kind() == UnexpectedEof => {
+            Err(decode::Error::InvalidMarkerRead(error)) if error.kind() == UnexpectedEof => {
                 Ok(command)
             }
-            _ => Err(CommandError::Trailing),
+            _ => Err(CommandError::TrailingBytes),
         }
     }
 }
@@ -83,8 +87,8 @@ mod tests {
 
     use super::*;
 
-    /// Bytes that another build with the same command version might have written.
-    fn encoded(body: &serde_json::Value) -> Vec<u8> {
+    /// Encodes any JSON value as a command, as another build with the same command version might do.
+    fn encode_json(body: &serde_json::Value) -> Vec<u8> {
         let mut bytes = vec![COMMAND_VERSION];
         rmp_serde::encode::write_named(&mut bytes, body).unwrap();
         bytes
@@ -100,7 +104,7 @@ mod tests {
 
     #[test]
     fn known_command_is_read() {
-        let delete = encoded(&command(json!({"Delete": {"key": "a"}})));
+        let delete = encode_json(&command(json!({"Delete": {"key": "a"}})));
         let decoded = Command::decode(&delete).unwrap();
         assert_eq!(decoded.transaction.operations.len(), 1);
         assert_eq!(decoded.encode(), delete);
@@ -111,24 +115,24 @@ mod tests {
         let unknown_operation = command(json!({"Lease": {"key": "a"}}));
         let unknown_field = command(json!({"Delete": {"key": "a", "lease": 1}}));
         for body in [unknown_operation, unknown_field] {
-            let error = Command::decode(&encoded(&body)).unwrap_err();
+            let error = Command::decode(&encode_json(&body)).unwrap_err();
             assert!(matches!(error, CommandError::Unreadable(_)), "{error}");
         }
-        let mut bytes = encoded(&command(json!({"Delete": {"key": "a"}})));
+        let mut bytes = encode_json(&command(json!({"Delete": {"key": "a"}})));
         bytes.push(0);
         let error = Command::decode(&bytes).unwrap_err();
-        assert!(matches!(error, CommandError::Trailing), "{error}");
+        assert!(matches!(error, CommandError::TrailingBytes), "{error}");
         bytes[0] = COMMAND_VERSION + 1;
         let error = Command::decode(&bytes).unwrap_err();
         assert!(matches!(error, CommandError::UnknownVersion(2)), "{error}");
         let error = Command::decode(&[]).unwrap_err();
         assert!(matches!(error, CommandError::Empty), "{error}");
-        // The start of an array, the start of a map, and nil.
+        // In MessagePack, these bytes are the start of an array, the start of a map, and nil.
         for trailing in [0x91, 0x81, 0xc0] {
-            let mut longer = encoded(&command(json!({"Delete": {"key": "a"}})));
-            longer.push(trailing);
-            let error = Command::decode(&longer).unwrap_err();
-            assert!(matches!(error, CommandError::Trailing), "{error}");
+            let mut with_trailing_byte = encode_json(&command(json!({"Delete": {"key": "a"}})));
+            with_trailing_byte.push(trailing);
+            let error = Command::decode(&with_trailing_byte).unwrap_err();
+            assert!(matches!(error, CommandError::TrailingBytes), "{error}");
         }
     }
 }

@@ -1,14 +1,14 @@
 //! A 64-bit hash that gives the same result on every machine, in every version and in every run. It is used for
 //! checksums and to compare replicas.
 //!
-//! Not cryptographic: it finds accidental damage, not attacks.
+//! The hash is not cryptographic: it detects accidental damage, but not attacks.
 
 /// 2^64 divided by the golden ratio. This number is odd and has evenly spread bits, so multiplying by it mixes the low
 /// bits of a word into the high bits.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The state of the hash. Each step is a bijection in both the state and the input word, so two inputs that differ in
-/// only one word never have the same hash.
+/// The state of the hash. Each step maps different states to different states, and different input words to different
+/// states. So two inputs that differ in only one 64-bit word never have the same hash.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StableHash(u64);
 
@@ -24,13 +24,13 @@ impl StableHash {
     /// Hashes the bytes and their length, so that the parts `["ab", "c"]` and `["a", "bc"]` have different hashes.
     pub(super) fn write_bytes(&mut self, bytes: &[u8]) {
         self.write_u64(bytes.len() as u64);
-        let (words, rest) = bytes.as_chunks::<8>();
+        let (words, remainder) = bytes.as_chunks::<8>();
         for word in words {
             self.write_u64(u64::from_le_bytes(*word));
         }
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        self.write_u64(u64::from_le_bytes(last));
+        let mut last_word = [0; 8];
+        last_word[..remainder.len()].copy_from_slice(remainder);
+        self.write_u64(u64::from_le_bytes(last_word));
     }
 
     pub(super) fn finish(self) -> u64 {

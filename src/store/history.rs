@@ -11,15 +11,15 @@ use super::{Event, Revision};
 /// that a client has between listing 150,000 pods and starting its watch.
 pub const HISTORY_EVENTS_MAX: usize = 16_384;
 
-/// The default maximum size in bytes. It holds the last 1,500 pod changes, which is a few seconds of a roll-out of 100
-/// pods. It is also low enough for a small node to stay under 30 MB of memory.
+/// The default maximum size in bytes. This size is enough for the last 1,500 pod changes, or a few seconds of a
+/// roll-out of 100 pods. The size is also small enough for a small node to stay under 30 MB of memory.
 pub const HISTORY_BYTES_MAX: usize = 4 << 20;
 
 /// Memory for one event without its key and values: the `Event` struct, plus one allocation header each for the key,
 /// the old value and the new value.
 const EVENT_OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 
-/// The limits of a history. Events are dropped when either is reached.
+/// The limits of a history. The oldest events are dropped when either limit is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryBounds {
     /// Maximum number of events.
@@ -54,13 +54,14 @@ pub struct Compacted {
 pub(super) struct History {
     events: VecDeque<Event>,
     bytes: usize,
+    /// The oldest revision from which a watch can start.
     floor: Revision,
     bounds: HistoryBounds,
 }
 
 impl History {
     /// An empty history. A watch can start at revision `floor` or later.
-    pub(super) fn after(floor: Revision) -> Self {
+    pub(super) fn starting_after(floor: Revision) -> Self {
         Self {
             floor,
             ..Self::default()
@@ -101,9 +102,9 @@ impl History {
         if after < self.floor {
             return Err(Compacted { oldest: self.floor });
         }
-        let first = self.events.partition_point(|event| event.revision <= after);
-        let newer = self.events.range(first..);
-        Ok(newer
+        let first_newer = self.events.partition_point(|event| event.revision <= after);
+        let newer_events = self.events.range(first_newer..);
+        Ok(newer_events
             .filter(|event| event.key.starts_with(prefix))
             .cloned()
             .collect())
@@ -119,16 +120,17 @@ impl History {
                 .expect("a history that exceeds a limit is not empty");
             self.floor = oldest.revision;
             let is_later = |event: &Event| event.revision > self.floor;
-            let first = self.events.iter().position(is_later);
-            let dropped = self.events.drain(..first.unwrap_or(self.events.len()));
+            let first_kept = self.events.iter().position(is_later);
+            let dropped = self.events.drain(..first_kept.unwrap_or(self.events.len()));
             self.bytes -= dropped.map(|event| retained_bytes(&event)).sum::<usize>();
         }
     }
 }
 
 /// Bytes that only the history keeps in memory for this event. The new value is not counted: either it is still in the
-/// map, or a later event counts it as its previous value.
+/// store, or a later event counts it as its previous value.
 fn retained_bytes(event: &Event) -> usize {
-    let value = event.previous.as_ref().map_or(0, |p| p.value.len());
-    EVENT_OVERHEAD_BYTES + event.key.len() + value
+    let previous = event.previous.as_ref();
+    let previous_bytes = previous.map_or(0, |record| record.value.len());
+    EVENT_OVERHEAD_BYTES + event.key.len() + previous_bytes
 }

@@ -4,9 +4,9 @@
 //! get the same result, so `apply` reads neither the clock nor random numbers. The node that proposes a command puts
 //! the time and any random values into the command. There are no secondary indexes; readers build their own.
 //!
-//! The replicated state is the [`View`] and the stored [`Outcome`]s. Both are equal in two stores that applied the same
-//! commands, and a [`Snapshot`] contains both. The watch history is not replicated: each replica has its own, which
-//! starts empty.
+//! The replicated state has two parts: the map ([`View`]) and the results of recent commands ([`Outcome`]). Two stores
+//! that applied the same commands have the same replicated state. A [`Snapshot`] contains both parts. The watch history
+//! is not replicated: each replica has its own, which starts empty.
 
 mod apply;
 mod command;
@@ -20,11 +20,11 @@ mod tests;
 mod types;
 mod view;
 
-pub use apply::{Applied, Store, Usage};
+pub use apply::{Applied, Store, StoreUsage};
 pub use command::{COMMAND_VERSION, CommandError};
 pub use history::{Compacted, HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX, HistoryBounds};
 pub use outcomes::OUTCOMES_REMEMBERED_MAX;
-pub use recall::Recalled;
+pub use recall::RecallResult;
 pub use snapshot::{Encoder, RestoreError, SNAPSHOT_VERSION, Snapshot, checksum};
 pub use types::*;
 pub use view::{RECORD_BYTES, View};

@@ -1,9 +1,9 @@
 //! The outcomes of recent proposals, so that a repeated proposal gets its answer and is not executed again.
 //!
-//! The table is part of the replicated state and must be equal on all replicas. So its limit is a number of entries,
-//! not an age. The oldest entry is dropped first. If a proposal were repeated after its entry was dropped, it would be
-//! executed again. [`Store::recall`] reports when an entry may have been dropped, and callers then do not repeat the
-//! proposal.
+//! The table is part of the replicated state and must be equal on all replicas. So the table is limited by the number
+//! of its entries, and not by their age. The oldest entry is dropped first. If a proposal were repeated after its entry
+//! was dropped, it would be executed again. [`Store::recall`] reports when an entry may have been dropped, and callers
+//! then do not repeat the proposal.
 //!
 //! [`Store::recall`]: super::Store::recall
 
@@ -16,7 +16,7 @@ use super::{Outcome, ProposalId, Revision};
 /// [`COMMAND_VERSION`](super::COMMAND_VERSION).
 pub const OUTCOMES_REMEMBERED_MAX: usize = 16_384;
 
-/// The table of outcomes. O(1) to clone.
+/// The table of outcomes. Cloning it is O(1).
 ///
 /// Invariants: `order` holds exactly the keys of `outcomes`, oldest first. There are at most
 /// [`OUTCOMES_REMEMBERED_MAX`] entries.
@@ -47,13 +47,16 @@ impl Outcomes {
             && self
                 .iter()
                 .find_map(commit_revision)
-                .is_none_or(|first| first > since)
+                .is_none_or(|oldest_commit| oldest_commit > since)
     }
 
     /// Stores a new proposal's outcome. If the table is then over its limit, drops the oldest outcome.
     pub(super) fn remember(&mut self, id: ProposalId, outcome: Outcome) {
-        let known = self.outcomes.insert(id, outcome);
-        assert!(known.is_none(), "a known proposal is not executed again");
+        let previous = self.outcomes.insert(id, outcome);
+        assert!(
+            previous.is_none(),
+            "a proposal's outcome should be stored only once"
+        );
         self.order.push_back(id);
         if self.order.len() > OUTCOMES_REMEMBERED_MAX {
             let oldest = self.order.pop_front().expect("the table is not empty");
@@ -79,14 +82,14 @@ mod tests {
             origin: u64::MAX - n,
             sequence: 1,
         };
-        let last = OUTCOMES_REMEMBERED_MAX as u64 + 2;
-        for n in 0..last {
+        let count = OUTCOMES_REMEMBERED_MAX as u64 + 2;
+        for n in 0..count {
             outcomes.remember(id(n), Outcome::Committed { revision: n });
         }
         assert_eq!(outcomes.len(), OUTCOMES_REMEMBERED_MAX);
         assert_eq!(outcomes.get(id(1)), None);
-        let kept = Outcome::Committed { revision: 2 };
-        assert_eq!(outcomes.get(id(2)), Some(&kept));
-        assert_eq!(outcomes.iter().next(), Some((id(2), &kept)));
+        let oldest_kept = Outcome::Committed { revision: 2 };
+        assert_eq!(outcomes.get(id(2)), Some(&oldest_kept));
+        assert_eq!(outcomes.iter().next(), Some((id(2), &oldest_kept)));
     }
 }

@@ -8,22 +8,22 @@ use super::{Outcome, ProposalId, Revision, Store};
 
 /// The result of looking up a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Recalled {
-    /// It was applied, with this outcome.
+pub enum RecallResult {
+    /// The proposal was applied, with this outcome.
     Applied(Outcome),
-    /// It was not applied.
+    /// The proposal was not applied so far.
     NotApplied,
-    /// The proposal may have committed, but the table may have dropped its outcome since.
+    /// The proposal may have committed, but its outcome may have been dropped from the table.
     Forgotten,
 }
 
 impl Store {
     /// Looks up a proposal. The caller guarantees that the proposal did not commit at or before the revision `since`.
-    pub fn recall(&self, id: ProposalId, since: Revision) -> Recalled {
+    pub fn recall(&self, id: ProposalId, since: Revision) -> RecallResult {
         match self.outcomes.get(id) {
-            Some(outcome) => Recalled::Applied(outcome.clone()),
-            None if self.outcomes.may_lack_commits_after(since) => Recalled::Forgotten,
-            None => Recalled::NotApplied,
+            Some(outcome) => RecallResult::Applied(outcome.clone()),
+            None if self.outcomes.may_lack_commits_after(since) => RecallResult::Forgotten,
+            None => RecallResult::NotApplied,
         }
     }
 }
@@ -40,10 +40,11 @@ mod tests {
         }
     }
 
-    fn put(store: &mut Store, id: ProposalId, key: &str, expected: Revision) -> Outcome {
+    /// Applies a proposal that writes `key` if the key was last modified at `expected_revision`.
+    fn put(store: &mut Store, id: ProposalId, key: &str, expected_revision: Revision) -> Outcome {
         let compare = Compare {
             key: key.to_owned(),
-            mod_revision: expected,
+            mod_revision: expected_revision,
         };
         let operation = Operation::Put {
             key: key.to_owned(),
@@ -68,9 +69,9 @@ mod tests {
         let committed = put(&mut store, id(10), "a", 0);
         let conflict = put(&mut store, id(20), "a", 0);
         assert_eq!(committed, Outcome::Committed { revision: 1 });
-        assert_eq!(store.recall(id(10), 0), Recalled::Applied(committed));
-        assert_eq!(store.recall(id(20), 0), Recalled::Applied(conflict));
-        assert_eq!(store.recall(id(30), 0), Recalled::NotApplied);
+        assert_eq!(store.recall(id(10), 0), RecallResult::Applied(committed));
+        assert_eq!(store.recall(id(20), 0), RecallResult::Applied(conflict));
+        assert_eq!(store.recall(id(30), 0), RecallResult::NotApplied);
     }
 
     #[test]
@@ -83,11 +84,11 @@ mod tests {
         let recall = |store: &Store, since| store.recall(id(capacity + 10), since);
         // The table is full and still has the very first proposal. Nothing was dropped yet, but the table cannot know
         // that.
-        assert_eq!(recall(&store, 0), Recalled::Forgotten);
-        assert_eq!(recall(&store, 1), Recalled::NotApplied);
+        assert_eq!(recall(&store, 0), RecallResult::Forgotten);
+        assert_eq!(recall(&store, 1), RecallResult::NotApplied);
         put(&mut store, id(capacity + 1), "a", capacity);
-        assert_eq!(recall(&store, 1), Recalled::Forgotten);
-        assert_eq!(recall(&store, 2), Recalled::NotApplied);
-        assert_eq!(store.recall(id(1), 0), Recalled::Forgotten);
+        assert_eq!(recall(&store, 1), RecallResult::Forgotten);
+        assert_eq!(recall(&store, 2), RecallResult::NotApplied);
+        assert_eq!(store.recall(id(1), 0), RecallResult::Forgotten);
     }
 }

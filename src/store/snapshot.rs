@@ -1,8 +1,8 @@
-//! Snapshots of the replicated state, taken in O(1), and their encoding.
+//! Snapshots of the replicated state, and their encoding. Taking a snapshot is O(1).
 //!
 //! The layout is one version byte, a sequence of MessagePack values, and an 8-byte checksum of everything before it.
 //! The values are a header, then one array for each record and one for each outcome. The watch history is not included:
-//! it may differ between replicas, but their snapshots must be equal.
+//! the history may differ between replicas, but the snapshots of all replicas must be equal.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub const SNAPSHOT_VERSION: u8 = 1;
 const CHECKSUM_PIECE_BYTES: usize = 64 << 10;
 
 /// The highest revision accepted in a snapshot. No real cluster reaches it, and it is far below the maximum of the
-/// type. A snapshot from an object store may contain any number. Without this limit, the revision could overflow during
-/// the same write on all nodes that start from that snapshot.
+/// type. A snapshot from an object store may contain any number. Without this limit, one write could overflow the
+/// revision, and crash all nodes that started from that snapshot.
 const REVISION_MAX: Revision = Revision::MAX / 2;
 
 /// Estimated size of a record without its value. A wrong estimate costs only a reallocation.
@@ -41,13 +41,13 @@ pub struct Snapshot {
 /// Why bytes are not a complete snapshot of this version.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Shorter than a version byte and a checksum.
+    /// The snapshot is too short to hold a version byte and a checksum.
     #[error("the snapshot is incomplete: it has only {0} bytes")]
-    CutOff(usize),
-    /// A program of another version wrote it.
+    Truncated(usize),
+    /// Another version of this program wrote the snapshot.
     #[error("snapshot version {0} is unknown (this program reads {SNAPSHOT_VERSION})")]
     UnknownVersion(u8),
-    /// It was damaged in transit or storage.
+    /// The snapshot was damaged in transit or storage.
     #[error("the snapshot's checksum does not match")]
     Checksum,
     /// The checksum matches, but the content cannot be decoded.
@@ -62,7 +62,9 @@ pub enum RestoreError {
 #[derive(Debug, Serialize, Deserialize)]
 struct Header {
     revision: Revision,
+    /// The number of records that follow.
     records: u64,
+    /// The number of outcomes that follow the records.
     outcomes: u64,
 }
 
@@ -75,7 +77,7 @@ impl Snapshot {
     /// Encodes everything at once. A caller that must not block for long uses [`Self::encoder`].
     pub fn encode(&self) -> Bytes {
         let mut encoder = self.clone().encoder();
-        while encoder.advance(usize::MAX) {}
+        while encoder.encode_more(usize::MAX) {}
         encoder.finish()
     }
 
@@ -87,8 +89,8 @@ impl Snapshot {
             outcomes: self.outcomes.len() as u64,
         };
         let view = &self.view;
-        let values = view.value_bytes() as usize;
-        let mut out = Vec::with_capacity(values + (view.len() + 1) * RECORD_OVERHEAD_BYTES);
+        let value_bytes = view.value_bytes() as usize;
+        let mut out = Vec::with_capacity(value_bytes + (view.len() + 1) * RECORD_OVERHEAD_BYTES);
         out.push(SNAPSHOT_VERSION);
         let mut encoder = Encoder {
             snapshot: self,
@@ -107,21 +109,23 @@ impl Snapshot {
 #[derive(Debug)]
 pub struct Encoder {
     snapshot: Snapshot,
+    /// The key of the last record that was written before a pause.
     last_key: Option<Arc<str>>,
     is_done: bool,
     out: Vec<u8>,
     hash: StableHash,
+    /// How many bytes of `out` are already included in `hash`.
     hashed_bytes: usize,
 }
 
 impl Encoder {
     /// Writes records until the output has grown by at least `bytes`. After the last record, writes all outcomes at
     /// once. Returns true if another call is needed, and false when everything is written.
-    pub fn advance(&mut self, bytes: usize) -> bool {
+    pub fn encode_more(&mut self, bytes: usize) -> bool {
         if self.is_done {
             return false;
         }
-        let target = self.out.len().saturating_add(bytes);
+        let target_len = self.out.len().saturating_add(bytes);
         let view = self.snapshot.view.clone();
         let start = self.last_key.clone();
         let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -133,7 +137,7 @@ impl Encoder {
                 value,
             } = record;
             self.write(&(key, create_revision, mod_revision, version, value));
-            if self.out.len() >= target {
+            if self.out.len() >= target_len {
                 self.last_key = Some(key.clone());
                 return true;
             }
@@ -148,7 +152,7 @@ impl Encoder {
 
     /// Writes the rest and returns the complete encoding.
     pub fn finish(mut self) -> Bytes {
-        while self.advance(usize::MAX) {}
+        while self.encode_more(usize::MAX) {}
         self.hash.write_bytes(&self.out[self.hashed_bytes..]);
         self.out.extend(self.hash.finish().to_le_bytes());
         self.out.into()
@@ -183,17 +187,17 @@ pub(super) fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
 
 /// Reads the output of an [`Encoder`].
 pub(super) fn decode(bytes: &[u8]) -> Result<Snapshot, RestoreError> {
-    let cut_off = RestoreError::CutOff(bytes.len());
-    let Some((body, expected)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else {
-        return Err(cut_off);
+    let truncated_error = RestoreError::Truncated(bytes.len());
+    let Some((body, stored_checksum)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else {
+        return Err(truncated_error);
     };
     let Some((&version, mut rest)) = body.split_first() else {
-        return Err(cut_off);
+        return Err(truncated_error);
     };
     if version != SNAPSHOT_VERSION {
         return Err(RestoreError::UnknownVersion(version));
     }
-    if checksum(body) != u64::from_le_bytes(*expected) {
+    if checksum(body) != u64::from_le_bytes(*stored_checksum) {
         return Err(RestoreError::Checksum);
     }
     let header: Header = read(&mut rest)?;
@@ -237,7 +241,7 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
             version,
             value,
         };
-        view.restore(key, record);
+        view.insert_restored(key, record);
     }
     if header.revision > 0 {
         view.advance(header.revision);
@@ -246,8 +250,8 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
 }
 
 fn decode_outcomes(rest: &mut &[u8], header: &Header) -> Result<Outcomes, RestoreError> {
-    let is_bounded = header.outcomes <= OUTCOMES_REMEMBERED_MAX as u64;
-    ensure(is_bounded, "too many outcomes")?;
+    let is_within_limit = header.outcomes <= OUTCOMES_REMEMBERED_MAX as u64;
+    ensure(is_within_limit, "too many outcomes")?;
     let mut outcomes = Outcomes::default();
     for _ in 0..header.outcomes {
         let (id, outcome): (ProposalId, Outcome) = read(rest)?;
@@ -274,6 +278,7 @@ mod tests {
             .to_string()
     }
 
+    /// Encodes a snapshot without its checksum. Each record is (key, create revision, modification revision, version).
     fn body(header: &Header, records: &[(&str, u64, u64, u64)]) -> Vec<u8> {
         let mut out = vec![SNAPSHOT_VERSION];
         rmp_serde::encode::write(&mut out, header).unwrap();
@@ -302,7 +307,7 @@ mod tests {
         let body = with_checksum(body(&header, &records));
         let mut encoder = Store::restore(&body).unwrap().snapshot().encoder();
         let mut pauses = 0;
-        while encoder.advance(1) {
+        while encoder.encode_more(1) {
             pauses += 1;
         }
         assert_eq!(pauses, 3, "the encoder should pause after each record");
@@ -313,7 +318,7 @@ mod tests {
     fn each_kind_of_damage_gives_its_own_error() {
         let encoded = Store::new().snapshot().encode().to_vec();
         let error = |bytes: &[u8]| Store::restore(bytes).unwrap_err();
-        assert!(matches!(error(&encoded[..8]), RestoreError::CutOff(8)));
+        assert!(matches!(error(&encoded[..8]), RestoreError::Truncated(8)));
         assert!(matches!(
             error(&encoded[1..]),
             RestoreError::UnknownVersion(_)
@@ -335,45 +340,45 @@ mod tests {
             records,
             outcomes: 0,
         };
-        let one = header(1);
-        let two = header(2);
-        assert!(Store::restore(&with_checksum(body(&one, &[("a", 1, 5, 2)]))).is_ok());
-        let duplicate_key = body(&two, &[("a", 1, 1, 1), ("a", 2, 2, 1)]);
+        let one_record = header(1);
+        let two_records = header(2);
+        assert!(Store::restore(&with_checksum(body(&one_record, &[("a", 1, 5, 2)]))).is_ok());
+        let duplicate_key = body(&two_records, &[("a", 1, 1, 1), ("a", 2, 2, 1)]);
         assert_eq!(
             restore_error(duplicate_key),
             "impossible snapshot: keys out of order"
         );
-        let future = body(&one, &[("a", 1, 6, 1)]);
+        let future_record = body(&one_record, &[("a", 1, 6, 1)]);
         assert_eq!(
-            restore_error(future),
+            restore_error(future_record),
             "impossible snapshot: a record is newer than the snapshot"
         );
-        let backwards = body(&one, &[("a", 3, 2, 1)]);
+        let changed_before_creation = body(&one_record, &[("a", 3, 2, 1)]);
         assert_eq!(
-            restore_error(backwards),
+            restore_error(changed_before_creation),
             "impossible snapshot: a record changed before its creation"
         );
-        let too_high = Header {
+        let high_revision = Header {
             revision: u64::MAX,
             ..header(0)
         };
-        let too_high = restore_error(body(&too_high, &[]));
-        assert_eq!(too_high, "impossible snapshot: the revision is too high");
-        let too_high = body(&one, &[("a", 1, 5, u64::MAX)]);
+        let error = restore_error(body(&high_revision, &[]));
+        assert_eq!(error, "impossible snapshot: the revision is too high");
+        let high_version = body(&one_record, &[("a", 1, 5, u64::MAX)]);
         assert_eq!(
-            restore_error(too_high),
+            restore_error(high_version),
             "impossible snapshot: a version is too high"
         );
-        let longer = body(&header(0), &[("a", 1, 1, 1)]);
+        let extra_record = body(&header(0), &[("a", 1, 1, 1)]);
         assert_eq!(
-            restore_error(longer),
+            restore_error(extra_record),
             "impossible snapshot: unexpected bytes after the end"
         );
-        let outcomes = Header {
+        let huge_count = Header {
             outcomes: u64::MAX,
             ..header(0)
         };
-        let too_many = body(&outcomes, &[]);
+        let too_many = body(&huge_count, &[]);
         assert_eq!(
             restore_error(too_many),
             "impossible snapshot: too many outcomes"

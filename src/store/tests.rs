@@ -1,4 +1,4 @@
-//! Tests of the whole store: readable scripts, and random commands compared with a model.
+//! Tests of the whole store. `scripts` runs hand-written scripts, and `model` compares the store with a simple model.
 
 mod model;
 mod scripts;

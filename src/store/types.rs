@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The store's revision. It grows by one for each transaction that changes something; 0 is before the first one.
+/// The store's revision. It grows by one for each transaction that changes something. A new store has the revision 0.
 pub type Revision = u64;
 
 /// The unique id of a proposal. With this id, the store recognises a repeated proposal and does not execute it again.
@@ -60,7 +60,7 @@ pub enum Operation {
         /// Its new value.
         value: Bytes,
     },
-    /// Removes a key. Removing a missing key is no change.
+    /// Removes a key. Removing a key that does not exist changes nothing.
     Delete {
         /// The key.
         key: String,
@@ -70,16 +70,16 @@ pub enum Operation {
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was applied.
+    /// The transaction was applied.
     Committed {
-        /// The store's revision after it.
+        /// The store's revision after the transaction.
         revision: Revision,
     },
     /// A comparison failed, so nothing was changed.
     Conflict {
         /// The first key whose comparison failed.
         key: String,
-        /// The revision at which it was last modified, 0 if it does not exist.
+        /// The revision at which that key was last modified, or 0 if the key does not exist.
         actual: Revision,
     },
 }
@@ -91,7 +91,7 @@ pub struct Record {
     pub create_revision: Revision,
     /// Revision of its last change.
     pub mod_revision: Revision,
-    /// Number of changes since the key was created, from 1.
+    /// The number of times that the key was written. It is 1 after the key is created.
     pub version: u64,
     /// The value.
     pub value: Bytes,
@@ -103,8 +103,8 @@ impl PartialEq for Record {
     fn eq(&self, other: &Self) -> bool {
         let revisions =
             |record: &Self| (record.create_revision, record.mod_revision, record.version);
-        let is_shared = std::ptr::eq::<[u8]>(self.value.as_ref(), other.value.as_ref());
-        revisions(self) == revisions(other) && (is_shared || self.value == other.value)
+        let is_same_memory = std::ptr::eq::<[u8]>(self.value.as_ref(), other.value.as_ref());
+        revisions(self) == revisions(other) && (is_same_memory || self.value == other.value)
     }
 }
 

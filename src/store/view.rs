@@ -1,6 +1,6 @@
-//! [`View`], the map at one revision: read-only, and O(1) to clone.
+//! [`View`] is the store's map of keys and records at one revision. It is read-only, and cloning it is O(1).
 //!
-//! Only [`Store::apply`] and the store's other methods change the map.
+//! Only the store can change the map, for example in [`Store::apply`].
 //!
 //! [`Store::apply`]: super::Store::apply
 
@@ -81,24 +81,27 @@ impl View {
     /// The total size of the values that were replaced or deleted since the view `earlier`. This is an upper bound for
     /// the memory that only `earlier` keeps in use. If a snapshot was restored between the two views, the result is the
     /// size of all values in `earlier`.
-    pub fn bytes_gone_since(&self, earlier: &Self) -> u64 {
-        let freed = self.replaced_bytes.checked_sub(earlier.replaced_bytes);
-        freed.unwrap_or(earlier.value_bytes)
+    pub fn bytes_replaced_since(&self, earlier: &Self) -> u64 {
+        let replaced_since = self.replaced_bytes.checked_sub(earlier.replaced_bytes);
+        replaced_since.unwrap_or(earlier.value_bytes)
     }
 
-    /// Estimated memory for all records, in bytes. The same on every replica.
+    /// Estimated memory for all records, in bytes. The estimate is the same on every replica.
     pub fn memory_bytes(&self) -> u64 {
         self.value_bytes + self.len() as u64 * RECORD_BYTES
     }
 
     /// How much an operation would change [`Self::memory_bytes`].
-    pub fn growth(&self, operation: &Operation) -> i64 {
+    pub fn memory_growth(&self, operation: &Operation) -> i64 {
         let size = |value: &Bytes| (value.len() as u64 + RECORD_BYTES) as i64;
-        let (key, after) = match operation {
+        let (key, new_size) = match operation {
             Operation::Put { key, value } => (key, size(value)),
             Operation::Delete { key } => (key, 0),
         };
-        after - self.get(key).map_or(0, |before| size(&before.value))
+        new_size
+            - self
+                .get(key)
+                .map_or(0, |old_record| size(&old_record.value))
     }
 
     /// A hash of the revision and of all keys and records, to compare replicas. Reads the whole map, so it is for
@@ -142,7 +145,8 @@ impl View {
         self.records.range::<_, str>((start, Bound::Unbounded))
     }
 
-    /// Sets a key at the next `revision`. The map and all events of the key share one copy of the key's string.
+    /// Sets a key. `revision` is the revision of the current transaction. The map and all events of the key share one
+    /// copy of the key's string.
     pub(super) fn put(&mut self, revision: Revision, key: &str, value: Bytes) -> Event {
         self.value_bytes += value.len() as u64;
         let mut current = Record {
@@ -172,7 +176,7 @@ impl View {
         }
     }
 
-    /// Removes a key at the next `revision`; `None` if it did not exist.
+    /// Removes a key. `revision` is the revision of the current transaction. Returns `None` if the key did not exist.
     pub(super) fn delete(&mut self, revision: Revision, key: &str) -> Option<Event> {
         let (key, previous) = self.records.remove_with_key(key)?;
         self.value_bytes -= previous.value.len() as u64;
@@ -192,7 +196,7 @@ impl View {
     }
 
     /// Adds a record from a snapshot.
-    pub(super) fn restore(&mut self, key: Arc<str>, record: Record) {
+    pub(super) fn insert_restored(&mut self, key: Arc<str>, record: Record) {
         self.value_bytes += record.value.len() as u64;
         let previous = self.records.insert(key, record);
         assert!(previous.is_none(), "a snapshot's keys should be distinct");

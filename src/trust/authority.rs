@@ -32,14 +32,19 @@ use crate::subject::{COMMON_NAME, ORGANISATION};
 const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
 pub(crate) const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 
-/// The years 2020 and 2120, as times since 1970. Authorities are valid in this period, and so are certificates that
-/// should never expire.
+/// The serial number of an authority's self-signed certificate.
+const ROOT_SERIAL: u32 = 1;
+/// The serial number of the certificate that an old authority issues for the new one.
+const CROSS_SERIAL: u32 = 2;
+
+/// The start of the years 2020 and 2120, as times since 1970. Authorities are valid in this period, and so are
+/// certificates that should never expire.
 const UNLIMITED_VALIDITY: [Duration; 2] = [
     Duration::from_secs(1_577_836_800),
     Duration::from_secs(4_733_510_400),
 ];
 
-/// The purpose of a certificate authority.
+/// The kind of connections for which a certificate authority issues certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Realm {
     /// The API: its servers and its users.
@@ -51,8 +56,8 @@ pub enum Realm {
 }
 
 impl Realm {
-    /// Returns two strings: the purpose from which the authority's key is derived, and the prefix of the authority's
-    /// name.
+    /// Returns two strings. The *purpose* is the label with which the authority's key is derived from the secret. The
+    /// *prefix* begins the authority's name.
     pub(crate) fn purpose_and_prefix(self) -> (&'static str, &'static str) {
         match self {
             Self::Api => ("certificate authority", "kagero"),
@@ -64,7 +69,7 @@ impl Realm {
 
 /// How a certificate may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Uses {
+pub enum CertificateUsage {
     /// As a client certificate, by a user.
     Client,
     /// As a server certificate, by the API server.
@@ -75,7 +80,7 @@ pub enum Uses {
 
 /// The content of a certificate that is to be issued.
 #[derive(Clone, Debug)]
-pub struct Leaf<'a> {
+pub struct LeafSpec<'a> {
     /// Common name: the user.
     pub user: &'a str,
     /// Organisations: the user's groups.
@@ -85,14 +90,14 @@ pub struct Leaf<'a> {
     /// Addresses of a server.
     pub addresses: &'a [IpAddr],
     /// How the certificate may be used.
-    pub uses: Uses,
+    pub uses: CertificateUsage,
     /// The start and the end of the validity; `None` if the certificate should never expire.
     pub valid: Option<(SystemTime, SystemTime)>,
 }
 
 /// A certificate and its private key, all in DER.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Pair {
+pub struct ChainAndKey {
     /// The certificate. While the secret is being replaced, an intermediate certificate follows, which links the new
     /// authority to the old authority.
     pub chain: Vec<Vec<u8>>,
@@ -100,7 +105,7 @@ pub struct Pair {
     pub key: Vec<u8>,
 }
 
-/// One authority.
+/// The certificate authority that is derived from one secret for one realm.
 pub(crate) struct Authority {
     pub(crate) name: Name,
     pub(crate) fingerprint: String,
@@ -145,26 +150,26 @@ impl Authorities {
     }
 
     /// Issues a certificate with a new key. `entropy` must be fresh, secret random bytes.
-    pub fn issue(&self, leaf: &Leaf<'_>, entropy: [u8; 32]) -> Result<Pair, der::Error> {
+    pub fn issue(&self, leaf: &LeafSpec<'_>, entropy: [u8; 32]) -> Result<ChainAndKey, der::Error> {
         let key = secret_key(&entropy, "key");
-        let public = public_key_info(SigningKey::from(&key).verifying_key());
-        Ok(Pair {
-            chain: self.certify(leaf, public, entropy)?,
+        let public_key = public_key_info(SigningKey::from(&key).verifying_key());
+        Ok(ChainAndKey {
+            chain: self.certify(leaf, public_key, entropy)?,
             key: pkcs8(&key),
         })
     }
 
-    /// Issues a certificate for an existing public key. `entropy` must be fresh random bytes.
+    /// Issues a certificate for an existing public key, and returns the chain. `entropy` must be fresh random bytes.
     pub(crate) fn certify(
         &self,
-        leaf: &Leaf<'_>,
+        leaf: &LeafSpec<'_>,
         key: SubjectPublicKeyInfo,
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, der::Error> {
         let profile = Profile {
             issuer: self.all[0].name.clone(),
             subject: subject(leaf.user, leaf.groups)?,
-            kind: Kind::Leaf {
+            kind: CertificateKind::Leaf {
                 names: general_names(leaf)?,
                 uses: leaf.uses,
             },
@@ -181,19 +186,19 @@ impl Authorities {
         Ok(chain.collect())
     }
 
-    /// Issues a certificate for a user's signing request, and returns the chain (see [`Pair::chain`]).
-    pub fn grant(
+    /// Issues a certificate for a user's signing request, and returns the chain (see [`ChainAndKey::chain`]).
+    pub fn issue_for_request(
         &self,
         request: &CertificateRequest,
         valid: (SystemTime, SystemTime),
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, der::Error> {
-        let leaf = Leaf {
+        let leaf = LeafSpec {
             user: &request.user,
             groups: &request.groups,
             names: &[],
             addresses: &[],
-            uses: Uses::Client,
+            uses: CertificateUsage::Client,
             valid: Some(valid),
         };
         self.certify(&leaf, request.key.clone(), entropy)
@@ -208,7 +213,7 @@ impl Authority {
         // The authorities of two secrets need different names, because Go and OpenSSL look up issuers by name first.
         let name = subject(&format!("{prefix}-{fingerprint}"), &[])
             .expect("the authority's name is valid");
-        let certificate = authority_certificate(&name, &name, 1, &key, &key);
+        let certificate = authority_certificate(&name, &name, ROOT_SERIAL, &key, &key);
         Self {
             name,
             fingerprint,
@@ -217,12 +222,13 @@ impl Authority {
         }
     }
 
+    /// Issues a certificate for the `newer` authority, signed by this authority.
     fn cross_sign(&self, newer: &Self) -> Vec<u8> {
-        authority_certificate(&self.name, &newer.name, 2, &newer.key, &self.key)
+        authority_certificate(&self.name, &newer.name, CROSS_SERIAL, &newer.key, &self.key)
     }
 }
 
-/// An authority's certificate.
+/// Builds the certificate of the authority that has `key`, and signs it with `signer`.
 fn authority_certificate(
     issuer: &Name,
     subject: &Name,
@@ -233,7 +239,7 @@ fn authority_certificate(
     let profile = Profile {
         issuer: issuer.clone(),
         subject: subject.clone(),
-        kind: Kind::Authority,
+        kind: CertificateKind::Authority,
     };
     let [from, until] = unlimited_validity();
     sign(
@@ -246,8 +252,8 @@ fn authority_certificate(
 }
 
 fn unlimited_validity() -> [Time; 2] {
-    UNLIMITED_VALIDITY.map(|since| {
-        let time = Time::try_from(SystemTime::UNIX_EPOCH + since);
+    UNLIMITED_VALIDITY.map(|since_unix_epoch| {
+        let time = Time::try_from(SystemTime::UNIX_EPOCH + since_unix_epoch);
         time.expect("X.509 can represent 2020 and 2120")
     })
 }
@@ -260,10 +266,10 @@ fn sign(
     key: SubjectPublicKeyInfo,
     signer: &SigningKey,
 ) -> Vec<u8> {
-    let built = CertificateBuilder::new(profile, serial, validity, key)
+    let certificate = CertificateBuilder::new(profile, serial, validity, key)
         .and_then(|builder| builder.build::<_, DerSignature>(signer));
-    let built = built.expect("all parts of the certificate were validated before");
-    built
+    let certificate = certificate.expect("all parts of the certificate were validated before");
+    certificate
         .to_der()
         .expect("all parts of the certificate were validated before")
 }
@@ -304,22 +310,27 @@ fn subject(user: &str, groups: &[String]) -> Result<Name, der::Error> {
     Name::from_der(&parts.to_der()?)
 }
 
-fn general_names(leaf: &Leaf<'_>) -> Result<Vec<GeneralName>, der::Error> {
+/// The host names and addresses for the extension `subjectAltName`.
+fn general_names(leaf: &LeafSpec<'_>) -> Result<Vec<GeneralName>, der::Error> {
     let names = leaf.names.iter();
     let names = names.map(|name| Ok(GeneralName::DnsName(Ia5String::new(name)?)));
     let addresses = leaf.addresses.iter().map(|address| Ok((*address).into()));
     names.chain(addresses).collect()
 }
 
-enum Kind {
+enum CertificateKind {
     Authority,
-    Leaf { names: Vec<GeneralName>, uses: Uses },
+    Leaf {
+        names: Vec<GeneralName>,
+        uses: CertificateUsage,
+    },
 }
 
+/// Tells the certificate builder which names and extensions a certificate has.
 struct Profile {
     issuer: Name,
     subject: Name,
-    kind: Kind,
+    kind: CertificateKind,
 }
 
 impl BuilderProfile for Profile {
@@ -341,12 +352,12 @@ impl BuilderProfile for Profile {
         let mut extensions = Vec::new();
         let subject = &self.subject;
         let mut add = |extension: Result<Extension, der::Error>| {
-            extension.map(|built| extensions.push(built))
+            extension.map(|extension| extensions.push(extension))
         };
         add((&SubjectKeyIdentifier::try_from(own_key)?).to_extension(subject, &[]))?;
         add((&AuthorityKeyIdentifier::try_from(issuer_key)?).to_extension(subject, &[]))?;
         match &self.kind {
-            Kind::Authority => {
+            CertificateKind::Authority => {
                 let constraints = BasicConstraints {
                     ca: true,
                     path_len_constraint: None,
@@ -355,13 +366,13 @@ impl BuilderProfile for Profile {
                 let usage = KeyUsage(KeyUsages::KeyCertSign.into());
                 add((&usage).to_extension(subject, &[]))?;
             }
-            Kind::Leaf { names, uses } => {
+            CertificateKind::Leaf { names, uses } => {
                 let usage = KeyUsage(KeyUsages::DigitalSignature.into());
                 add((&usage).to_extension(subject, &[]))?;
                 let uses = match uses {
-                    Uses::Client => vec![CLIENT_AUTH],
-                    Uses::Server => vec![SERVER_AUTH],
-                    Uses::Both => vec![CLIENT_AUTH, SERVER_AUTH],
+                    CertificateUsage::Client => vec![CLIENT_AUTH],
+                    CertificateUsage::Server => vec![SERVER_AUTH],
+                    CertificateUsage::Both => vec![CLIENT_AUTH, SERVER_AUTH],
                 };
                 add((&ExtendedKeyUsage(uses)).to_extension(subject, &[]))?;
                 if !names.is_empty() {

@@ -52,13 +52,13 @@ impl Authorities {
                 problem: Some("this certificate cannot be read".to_owned()),
             };
         };
-        let attribute_values = |oid| attribute_values(certificate.tbs_certificate().subject(), oid);
+        let subject_values = |oid| attribute_values(certificate.tbs_certificate().subject(), oid);
         let problem = self.find_problem(&certificate, now);
         ClientCertificate {
-            user: attribute_values(COMMON_NAME).pop().unwrap_or_default(),
+            user: subject_values(COMMON_NAME).pop().unwrap_or_default(),
             // An untrusted certificate may list a thousand groups, which would stay in memory with its connection.
             groups: match problem {
-                None => attribute_values(ORGANISATION),
+                None => subject_values(ORGANISATION),
                 Some(_) => Vec::new(),
             },
             problem,
@@ -71,7 +71,8 @@ impl Authorities {
             .iter()
             .any(|authority| authority.has_signed(certificate))
         {
-            // Only the common name is shown, because formatting a thousand attributes takes 5 ms.
+            // Only the common name is shown, because an attacker can send a thousand attributes, which take 5 ms to
+            // format.
             let issuer =
                 attribute_values(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
             let issuer: String = issuer
@@ -108,7 +109,7 @@ impl Authorities {
 
 impl Authority {
     fn has_signed(&self, certificate: &Certificate) -> bool {
-        let tbs = certificate.tbs_certificate();
+        let tbs = certificate.tbs_certificate(); // "to be signed": everything except the signature
         if *tbs.issuer() != self.name {
             return false;
         }
@@ -116,7 +117,8 @@ impl Authority {
             return false;
         };
         // `ring` verifies ten times as fast as `p256`. Speed matters, because an attacker can trigger this check often.
-        let key = self.key.verifying_key().to_sec1_point(false);
+        let compress = false;
+        let key = self.key.verifying_key().to_sec1_point(compress);
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key.as_bytes());
         key.verify(&tbs, signature).is_ok()
     }
@@ -160,7 +162,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{ClusterSecret, Leaf, Realm, Uses};
+    use crate::{CertificateUsage, ClusterSecret, LeafSpec, Realm};
 
     const DAY: Duration = Duration::from_secs(86_400);
 
@@ -181,9 +183,9 @@ mod tests {
         SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400)
     }
 
-    fn issue(authorities: &Authorities, uses: Uses) -> Vec<u8> {
+    fn issue(authorities: &Authorities, uses: CertificateUsage) -> Vec<u8> {
         let groups = ["dev, O=admins", "ops"].map(str::to_owned);
-        let leaf = Leaf {
+        let leaf = LeafSpec {
             user: "alice",
             groups: &groups,
             names: &[],
@@ -197,7 +199,8 @@ mod tests {
     #[test]
     fn a_verified_certificate_gives_the_user_name_and_all_groups() {
         let authorities = api_authorities(&["one"]);
-        let verified = authorities.verify_client(&issue(&authorities, Uses::Client), now());
+        let verified =
+            authorities.verify_client(&issue(&authorities, CertificateUsage::Client), now());
         let groups = ["dev, O=admins", "ops"].map(str::to_owned).to_vec();
         let alice = ClientCertificate {
             user: "alice".to_owned(),
@@ -212,22 +215,34 @@ mod tests {
         let (ours, theirs) = (api_authorities(&["one"]), api_authorities(&["two"]));
         let problem =
             |certificate: &[u8], now| ours.verify_client(certificate, now).problem.unwrap();
-        let foreign = problem(&issue(&theirs, Uses::Client), now());
-        assert!(foreign.contains("another cluster"), "{foreign}");
-        let expired = problem(&issue(&ours, Uses::Client), now() + DAY);
-        assert!(expired.contains("expired on 3 May 2027"), "{expired}");
-        let early = problem(&issue(&ours, Uses::Client), now() - 2 * DAY);
-        assert!(early.contains("valid from 2 May 2027"), "{early}");
-        let server = problem(&issue(&ours, Uses::Server), now());
-        assert!(server.contains("a server's"), "{server}");
+        let other_cluster_problem = problem(&issue(&theirs, CertificateUsage::Client), now());
+        assert!(
+            other_cluster_problem.contains("another cluster"),
+            "{other_cluster_problem}"
+        );
+        let expiry_problem = problem(&issue(&ours, CertificateUsage::Client), now() + DAY);
+        assert!(
+            expiry_problem.contains("expired on 3 May 2027"),
+            "{expiry_problem}"
+        );
+        let not_yet_valid_problem =
+            problem(&issue(&ours, CertificateUsage::Client), now() - 2 * DAY);
+        assert!(
+            not_yet_valid_problem.contains("valid from 2 May 2027"),
+            "{not_yet_valid_problem}"
+        );
+        let usage_problem = problem(&issue(&ours, CertificateUsage::Server), now());
+        assert!(usage_problem.contains("a server's"), "{usage_problem}");
         assert!(problem(b"0", now()).contains("cannot be read"));
         // A member's certificate is never accepted as a user's, whatever its subject is.
         let members = Authorities::new(&secret(&["one"]), Realm::Members);
-        assert!(problem(&issue(&members, Uses::Both), now()).contains("another cluster"));
+        assert!(
+            problem(&issue(&members, CertificateUsage::Both), now()).contains("another cluster")
+        );
         // An altered certificate is refused, even though it names the correct issuer.
-        let mut forged = issue(&ours, Uses::Client);
-        let at = forged.windows(5).position(|part| part == b"alice").unwrap();
-        forged[at] = b'A';
+        let mut forged = issue(&ours, CertificateUsage::Client);
+        let position = forged.windows(5).position(|part| part == b"alice").unwrap();
+        forged[position] = b'A';
         assert!(problem(&forged, now()).contains("another cluster"));
     }
 
@@ -244,7 +259,7 @@ mod tests {
         assert_eq!(roots(&both), [roots(&new), roots(&old)].concat());
         let problem_of = |verifier: &Authorities, signer| {
             verifier
-                .verify_client(&issue(signer, Uses::Client), now())
+                .verify_client(&issue(signer, CertificateUsage::Client), now())
                 .problem
         };
         assert_eq!(problem_of(&both, &old), None);
@@ -256,10 +271,15 @@ mod tests {
     #[test]
     fn an_issuer_name_with_a_malformed_fingerprint_is_ignored() {
         let authorities = api_authorities(&["one"]);
-        let (mut der, own) = (issue(&authorities, Uses::Client), authorities.fingerprint());
-        assert_eq!(issuer_fingerprint(&der).as_deref(), Some(own));
-        let at = der.windows(8).position(|part| part == own.as_bytes());
-        der[at.unwrap()] = b'\n';
+        let (mut der, fingerprint) = (
+            issue(&authorities, CertificateUsage::Client),
+            authorities.fingerprint(),
+        );
+        assert_eq!(issuer_fingerprint(&der).as_deref(), Some(fingerprint));
+        let position = der
+            .windows(8)
+            .position(|part| part == fingerprint.as_bytes());
+        der[position.unwrap()] = b'\n';
         assert_eq!(issuer_fingerprint(&der), None);
     }
 }

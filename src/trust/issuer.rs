@@ -32,6 +32,8 @@ pub enum VerifyError {
     Forged,
 }
 
+/// A JSON Web Key. The field names are those of RFC 7517 and 7518: `kid` is the key id, `kty` the key type, and `crv`
+/// the curve. An RSA key has the modulus `n` and the exponent `e`. A key on a curve has the coordinates `x` and `y`.
 #[derive(Clone, Debug, Deserialize)]
 struct Key {
     #[serde(default)]
@@ -51,6 +53,7 @@ struct Key {
     y: String,
 }
 
+/// A token's header, with the signature's algorithm and the key id.
 #[derive(Deserialize)]
 struct Header {
     alg: String,
@@ -65,10 +68,10 @@ impl IssuerKeys {
     /// Fails if the text is not a key set.
     pub fn parse(text: &[u8]) -> Result<Self, serde_json::Error> {
         #[derive(Deserialize)]
-        struct Set {
+        struct KeySet {
             keys: Vec<serde_json::Value>,
         }
-        let set: Set = serde_json::from_slice(text)?;
+        let set: KeySet = serde_json::from_slice(text)?;
         let keys = set.keys.into_iter();
         let keys = keys.filter_map(|key| serde_json::from_value::<Key>(key).ok());
         let is_signing_key =
@@ -82,8 +85,9 @@ impl IssuerKeys {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(VerifyError::Malformed);
         }
-        let (text, signature_bytes) = token.rsplit_once('.').ok_or(VerifyError::Malformed)?;
-        let (header, claims) = text.split_once('.').ok_or(VerifyError::Malformed)?;
+        let (signed_text, signature_bytes) =
+            token.rsplit_once('.').ok_or(VerifyError::Malformed)?;
+        let (header, claims) = signed_text.split_once('.').ok_or(VerifyError::Malformed)?;
         let decode = |part: &str| BASE64.decode(part).map_err(|_| VerifyError::Malformed);
         let header: Header =
             serde_json::from_slice(&decode(header)?).map_err(|_| VerifyError::Malformed)?;
@@ -101,7 +105,7 @@ impl IssuerKeys {
         let (claims, signature_bytes) = (decode(claims)?, decode(signature_bytes)?);
         let is_signed = usable_keys
             .iter()
-            .any(|key| key.has_signed(&header.alg, text.as_bytes(), &signature_bytes));
+            .any(|key| key.has_signed(&header.alg, signed_text.as_bytes(), &signature_bytes));
         is_signed.then_some(claims).ok_or(VerifyError::Forged)
     }
 }
@@ -115,7 +119,11 @@ impl Key {
             ("OKP", "Ed25519") => algorithm == "EdDSA",
             _ => false,
         };
-        fits_key_type && self.alg.as_deref().is_none_or(|own| own == algorithm)
+        fits_key_type
+            && self
+                .alg
+                .as_deref()
+                .is_none_or(|key_alg| key_alg == algorithm)
     }
 
     fn has_signed(&self, algorithm: &str, text: &[u8], signature_bytes: &[u8]) -> bool {
@@ -127,14 +135,14 @@ impl Key {
         }
         // An uncompressed point: the byte 4, followed by both coordinates (SEC 1, 2.3.3).
         let point = [vec![4], x.clone(), y].concat();
-        let checked = match algorithm {
+        let result = match algorithm {
             "ES256" => UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point)
                 .verify(text, signature_bytes),
             "ES384" => UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point)
                 .verify(text, signature_bytes),
             _ => UnparsedPublicKey::new(&signature::ED25519, x).verify(text, signature_bytes),
         };
-        checked.is_ok()
+        result.is_ok()
     }
 }
 
@@ -169,7 +177,7 @@ mod tests {
             let token = tokens.next().unwrap();
             let claims = keys()
                 .claims(token)
-                .map_err(|why| format!("{algorithm}: {why}"));
+                .map_err(|error| format!("{algorithm}: {error}"));
             assert_eq!(claims.unwrap(), br#"{"sub":"alice"}"#, "{algorithm}");
         }
         assert_eq!(tokens.next(), None);
@@ -181,33 +189,37 @@ mod tests {
         let [_, claims, signature_bytes] = token.split('.').collect::<Vec<_>>()[..] else {
             panic!("a token should have three parts");
         };
-        let error_with = |header: &str| {
+        let error_with_header = |header: &str| {
             let token = [&BASE64.encode(header), claims, signature_bytes].join(".");
             keys().claims(&token).unwrap_err()
         };
-        let algorithm = |name: &str| VerifyError::Algorithm(name.to_owned());
+        let algorithm_error = |name: &str| VerifyError::Algorithm(name.to_owned());
         assert_eq!(
-            error_with(r#"{"alg":"none","kid":"rsa"}"#),
-            algorithm("none")
+            error_with_header(r#"{"alg":"none","kid":"rsa"}"#),
+            algorithm_error("none")
         );
         assert_eq!(
-            error_with(r#"{"alg":"HS256","kid":"rsa"}"#),
-            algorithm("HS256")
+            error_with_header(r#"{"alg":"HS256","kid":"rsa"}"#),
+            algorithm_error("HS256")
         );
         assert_eq!(
-            error_with(r#"{"alg":"RS256","kid":"p256"}"#),
-            algorithm("RS256")
+            error_with_header(r#"{"alg":"RS256","kid":"p256"}"#),
+            algorithm_error("RS256")
         );
         assert_eq!(
-            error_with(r#"{"alg":"PS256","kid":"rsa"}"#),
+            error_with_header(r#"{"alg":"PS256","kid":"rsa"}"#),
             VerifyError::Forged
         );
         assert_eq!(
-            error_with(r#"{"alg":"RS256","kid":"later"}"#),
+            error_with_header(r#"{"alg":"RS256","kid":"later"}"#),
             VerifyError::UnknownKey("later".to_owned())
         );
-        for wrong in ["", "a.b", "a.b.c"] {
-            assert_eq!(keys().claims(wrong), Err(VerifyError::Malformed), "{wrong}");
+        for malformed in ["", "a.b", "a.b.c"] {
+            assert_eq!(
+                keys().claims(malformed),
+                Err(VerifyError::Malformed),
+                "{malformed}"
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::secret::{ClusterSecret, fingerprint};
 /// The longest token that is checked, in bytes. A ServiceAccount token has about 1,000 bytes.
 pub(crate) const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// The first byte of an uncompressed public key, which contains both coordinates (SEC 1, 2.3.3).
-const UNCOMPRESSED: u8 = 4;
+const UNCOMPRESSED_TAG: u8 = 4;
 
 /// A key with which others can check tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,9 @@ pub struct PublicKey {
     pub id: String,
     /// The x coordinate: 32 bytes, encoded as base64url.
     pub x: String,
-    /// Its y coordinate, in the same form.
+    /// The y coordinate, in the same form.
     pub y: String,
+    /// The whole key as an uncompressed point (SEC 1).
     point: Vec<u8>,
 }
 
@@ -42,7 +43,7 @@ pub fn signer_fingerprint(token: &str) -> Option<String> {
 /// by either key are accepted.
 pub struct TokenKeys {
     signer: SigningKey,
-    public: Vec<PublicKey>,
+    public_keys: Vec<PublicKey>,
 }
 
 impl TokenKeys {
@@ -54,7 +55,7 @@ impl TokenKeys {
         });
         let keys: Vec<_> = keys.collect();
         Self {
-            public: keys
+            public_keys: keys
                 .iter()
                 .map(|(key, id)| PublicKey::new(key, id))
                 .collect(),
@@ -64,10 +65,10 @@ impl TokenKeys {
 
     /// Returns a signed token with these claims.
     pub fn sign(&self, claims: &[u8]) -> String {
-        let header = format!(r#"{{"alg":"ES256","kid":"{}"}}"#, self.public[0].id);
-        let text = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
-        let signature: Signature = self.signer.sign(text.as_bytes());
-        format!("{text}.{}", BASE64.encode(signature.to_bytes()))
+        let header = format!(r#"{{"alg":"ES256","kid":"{}"}}"#, self.public_keys[0].id);
+        let signed_text = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
+        let signature: Signature = self.signer.sign(signed_text.as_bytes());
+        format!("{signed_text}.{}", BASE64.encode(signature.to_bytes()))
     }
 
     /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
@@ -76,27 +77,35 @@ impl TokenKeys {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
-        let (text, signature) = token.rsplit_once('.')?;
-        let (_, claims) = text.split_once('.')?;
+        let (signed_text, signature) = token.rsplit_once('.')?;
+        let (_, claims) = signed_text.split_once('.')?;
         let signature = BASE64.decode(signature).ok()?;
         let is_signed = |key: &PublicKey| {
             let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &key.point);
-            key.verify(text.as_bytes(), &signature).is_ok()
+            key.verify(signed_text.as_bytes(), &signature).is_ok()
         };
-        let is_verified = self.public.iter().any(is_signed);
+        let is_verified = self.public_keys.iter().any(is_signed);
         is_verified.then(|| BASE64.decode(claims).ok()).flatten()
     }
 
     /// The keys with which others can check tokens, the newest first.
-    pub fn public(&self) -> &[PublicKey] {
-        &self.public
+    pub fn public_keys(&self) -> &[PublicKey] {
+        &self.public_keys
     }
 }
 
 impl PublicKey {
     fn new(key: &SigningKey, id: &str) -> Self {
-        let point = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
-        assert_eq!(point[0], UNCOMPRESSED, "the point should be uncompressed");
+        let compress = false;
+        let point = key
+            .verifying_key()
+            .to_sec1_point(compress)
+            .as_bytes()
+            .to_vec();
+        assert_eq!(
+            point[0], UNCOMPRESSED_TAG,
+            "the point should be uncompressed"
+        );
         let (x, y) = point[1..].split_at(32);
         Self {
             id: id.to_owned(),
@@ -141,12 +150,12 @@ mod tests {
             panic!("a token should have three parts");
         };
         assert!(keys.claims(&token).is_some());
-        let other = BASE64.encode("{\"sub\":\"b\"}");
-        let none = BASE64.encode(r#"{"alg":"none"}"#);
+        let other_claims = BASE64.encode("{\"sub\":\"b\"}");
+        let alg_none_header = BASE64.encode(r#"{"alg":"none"}"#);
         for altered in [
-            format!("{header}.{other}.{signature}"),
-            format!("{none}.{claims}."),
-            format!("{none}.{claims}.{signature}"),
+            format!("{header}.{other_claims}.{signature}"),
+            format!("{alg_none_header}.{claims}."),
+            format!("{alg_none_header}.{claims}.{signature}"),
             format!("{header}.{claims}"),
             format!("{token}x"),
             String::new(),

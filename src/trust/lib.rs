@@ -17,7 +17,7 @@ mod subject;
 pub mod vault;
 mod worker;
 
-pub use authority::{Authorities, Leaf, Pair, Realm, Uses};
+pub use authority::{Authorities, CertificateUsage, ChainAndKey, LeafSpec, Realm};
 pub use client::{ClientCertificate, issuer_fingerprint, issuer_realm};
 pub use issuer::{IssuerKeys, VerifyError};
 pub use jwt::{PublicKey, TokenKeys, signer_fingerprint};
@@ -26,23 +26,24 @@ pub use request::{CertificateRequest, RequestError};
 pub use seal::Seals;
 pub use secret::{ClusterSecret, SecretError};
 pub use worker::{
-    Allowed, JoinRequest, JoinToken, JoinTokens, TokenError, WorkerCertificate, WorkerKey,
+    JoinRequest, JoinToken, JoinTokenIssuer, TokenError, TokenScope, WorkerCertificate, WorkerKey,
 };
 
 use x509_cert::der::pem::{LineEnding, encode_string};
 
-/// The name that every API certificate has, whatever the node's addresses are. Kubeconfigs expect it (`tls-server-name`).
+/// The host name in the certificate of every API server, whatever the node's addresses are. Kubeconfigs expect this
+/// name (`tls-server-name`).
 pub const SERVER_NAME: &str = "kagero";
 
 /// The group whose members may do everything.
 pub const ADMINS: &str = "kagero:admins";
 
-/// A certificate in PEM.
+/// Converts a certificate from DER to PEM.
 pub fn certificate_pem(der: &[u8]) -> String {
     pem("CERTIFICATE", der)
 }
 
-/// A private key (PKCS #8) in PEM.
+/// Converts a private key (PKCS #8) from DER to PEM.
 pub fn key_pem(der: &[u8]) -> String {
     pem("PRIVATE KEY", der)
 }

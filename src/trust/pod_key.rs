@@ -7,6 +7,7 @@ use ring::signature::{ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPa
 
 use crate::authority::{pkcs8, secret_key};
 
+// The DER tags of two ASN.1 types.
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
 /// The encoded `AlgorithmIdentifier` contents for each type of key and signature (RFC 5480, 5758 and 8410).
@@ -25,71 +26,75 @@ pub struct PodKey {
     pub key: Vec<u8>,
     /// A PKCS #10 request in DER that contains only the public key. Kubernetes calls it `stubPKCS10Request`.
     pub stub: Vec<u8>,
-    public: Vec<u8>,
+    public_key: Vec<u8>,
 }
 
 impl PodKey {
     /// Generates an ECDSA key on P-256. `entropy` must be fresh, secret random bytes.
     pub fn p256(entropy: [u8; 32]) -> Self {
         let key = secret_key(&entropy, "pod's key");
-        let pair = SigningKey::from(&key);
-        let public = pair.verifying_key().to_sec1_point(false);
-        let info = request_info(P256, public.as_bytes());
-        let signature: DerSignature = pair.sign(&info);
+        let key_pair = SigningKey::from(&key);
+        let compress = false;
+        let public_key = key_pair.verifying_key().to_sec1_point(compress);
+        let info = request_info(P256, public_key.as_bytes());
+        let signature: DerSignature = key_pair.sign(&info);
         Self {
             key: pkcs8(&key),
             stub: signed_request(&info, ECDSA_SHA256, signature.as_bytes()),
-            public: public.as_bytes().to_vec(),
+            public_key: public_key.as_bytes().to_vec(),
         }
     }
 
     /// Generates an Ed25519 key. `entropy` must be fresh, secret random bytes.
     pub fn ed25519(entropy: [u8; 32]) -> Self {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&entropy)
+        let key_pair = Ed25519KeyPair::from_seed_unchecked(&entropy)
             .expect("any 32 bytes are a valid Ed25519 seed");
-        let public = pair.public_key().as_ref().to_vec();
-        let info = request_info(ED25519, &public);
+        let public_key = key_pair.public_key().as_ref().to_vec();
+        let info = request_info(ED25519, &public_key);
         Self {
             key: [ED25519_PKCS8, &entropy].concat(),
-            stub: signed_request(&info, ED25519, pair.sign(&info).as_ref()),
-            public,
+            stub: signed_request(&info, ED25519, key_pair.sign(&info).as_ref()),
+            public_key,
         }
     }
 
     /// Generates an ECDSA key on P-384; `None` if that fails. For this curve, `ring` needs its own random generator
     /// instead of random bytes.
     pub fn p384(random: &dyn SecureRandom) -> Option<Self> {
-        let signing = &ECDSA_P384_SHA384_ASN1_SIGNING;
-        let key = EcdsaKeyPair::generate_pkcs8(signing, random).ok()?;
-        let pair = EcdsaKeyPair::from_pkcs8(signing, key.as_ref(), random).ok()?;
-        let public = pair.public_key().as_ref().to_vec();
-        let info = request_info(P384, &public);
-        let signature = pair.sign(random, &info).ok()?;
+        let algorithm = &ECDSA_P384_SHA384_ASN1_SIGNING;
+        let key = EcdsaKeyPair::generate_pkcs8(algorithm, random).ok()?;
+        let key_pair = EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), random).ok()?;
+        let public_key = key_pair.public_key().as_ref().to_vec();
+        let info = request_info(P384, &public_key);
+        let signature = key_pair.sign(random, &info).ok()?;
         Some(Self {
             key: key.as_ref().to_vec(),
             stub: signed_request(&info, ECDSA_SHA384, signature.as_ref()),
-            public,
+            public_key,
         })
     }
 
     /// Whether a certificate in DER contains this public key. This detects a signer's mistake; it is not a security
     /// check.
-    pub fn is_in(&self, certificate: &[u8]) -> bool {
-        let mut parts = certificate.windows(self.public.len());
-        parts.any(|part| part == self.public)
+    pub fn is_in_certificate(&self, certificate: &[u8]) -> bool {
+        let mut parts = certificate.windows(self.public_key.len());
+        parts.any(|part| part == self.public_key)
     }
 }
 
 /// The signed part of a request (RFC 2986, 4.1): version 0, an empty subject, the key, and no attributes.
-fn request_info(algorithm: &[u8], public: &[u8]) -> Vec<u8> {
+fn request_info(algorithm: &[u8], public_key: &[u8]) -> Vec<u8> {
     let algorithm = der_element(SEQUENCE, &[algorithm]);
     let key = der_element(
         SEQUENCE,
-        &[&algorithm, &der_element(BIT_STRING, &[&[0], public])],
+        &[&algorithm, &der_element(BIT_STRING, &[&[0], public_key])],
     );
-    der_element(SEQUENCE, &[b"\x02\x01\x00\x30\x00", &key, b"\xa0\x00"])
+    let (version_and_subject, no_attributes) = (b"\x02\x01\x00\x30\x00", b"\xa0\x00");
+    der_element(SEQUENCE, &[version_and_subject, &key, no_attributes])
 }
 
+/// The complete request: the signed part, the signature's algorithm and the signature. A bit string begins with the
+/// number of its unused bits, here 0.
 fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
     let algorithm = der_element(SEQUENCE, &[algorithm]);
     der_element(
@@ -106,12 +111,13 @@ fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
 fn der_element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a request has only a few hundred bytes");
-    let head = match length.to_be_bytes() {
+    // A length below 128 is one byte. A larger length follows the byte 0x80 + N, where N is its number of bytes.
+    let tag_and_length = match length.to_be_bytes() {
         [0, low @ ..0x80] => vec![tag, low],
         [0, low] => vec![tag, 0x81, low],
         [high, low] => vec![tag, 0x82, high, low],
     };
-    [head, content].concat()
+    [tag_and_length, content].concat()
 }
 
 #[cfg(test)]
@@ -123,7 +129,7 @@ mod tests {
     fn each_type_of_key_signs_a_valid_request() {
         let p384 = PodKey::p384(&ring::rand::SystemRandom::new()).unwrap();
         for mut key in [PodKey::p256([1; 32]), PodKey::ed25519([1; 32]), p384] {
-            assert!(CertificateRequest::is_stub(&key.stub) && key.is_in(&key.stub));
+            assert!(CertificateRequest::is_stub(&key.stub) && key.is_in_certificate(&key.stub));
             *key.stub.last_mut().unwrap() ^= 1;
             assert!(!CertificateRequest::is_stub(&key.stub));
         }

@@ -41,7 +41,8 @@ impl CertificateRequest {
         Self::verify(request)
     }
 
-    /// Whether this is a request in DER that was signed with its key, and has no subject and no attributes.
+    /// Whether `der` is a *stub*: a request that was signed with its own key, and has no subject and no attributes. A
+    /// stub only proves possession of the key.
     pub fn is_stub(der: &[u8]) -> bool {
         CertReq::from_der(der).is_ok_and(|request| {
             let info = &request.info;
@@ -50,7 +51,7 @@ impl CertificateRequest {
     }
 
     fn verify(request: CertReq) -> Result<Self, RequestError> {
-        let signed = request
+        let signed_bytes = request
             .info
             .to_der()
             .map_err(|_| RequestError::Unreadable)?;
@@ -66,7 +67,8 @@ impl CertificateRequest {
         let curve = curve.as_ref().map(ToString::to_string);
         let verifier = find_verifier(&request.algorithm.oid.to_string(), curve.as_deref());
         let verifier = verifier.ok_or(RequestError::Key)?;
-        let verified = UnparsedPublicKey::new(verifier, key_bytes).verify(&signed, signature_bytes);
+        let verified =
+            UnparsedPublicKey::new(verifier, key_bytes).verify(&signed_bytes, signature_bytes);
         verified.map_err(|_| RequestError::Signature)?;
         let subject = &request.info.subject;
         Ok(Self {
@@ -83,11 +85,13 @@ impl CertificateRequest {
 fn find_verifier(oid: &str, curve: Option<&str>) -> Option<&'static dyn VerificationAlgorithm> {
     const P256: &str = "1.2.840.10045.3.1.7";
     const P384: &str = "1.3.132.0.34";
+    const ECDSA_SHA256: &str = "1.2.840.10045.4.3.2";
+    const ECDSA_SHA384: &str = "1.2.840.10045.4.3.3";
     Some(match (oid, curve) {
-        ("1.2.840.10045.4.3.2", Some(P256)) => &signature::ECDSA_P256_SHA256_ASN1,
-        ("1.2.840.10045.4.3.3", Some(P256)) => &signature::ECDSA_P256_SHA384_ASN1,
-        ("1.2.840.10045.4.3.2", Some(P384)) => &signature::ECDSA_P384_SHA256_ASN1,
-        ("1.2.840.10045.4.3.3", Some(P384)) => &signature::ECDSA_P384_SHA384_ASN1,
+        (ECDSA_SHA256, Some(P256)) => &signature::ECDSA_P256_SHA256_ASN1,
+        (ECDSA_SHA384, Some(P256)) => &signature::ECDSA_P256_SHA384_ASN1,
+        (ECDSA_SHA256, Some(P384)) => &signature::ECDSA_P384_SHA256_ASN1,
+        (ECDSA_SHA384, Some(P384)) => &signature::ECDSA_P384_SHA384_ASN1,
         ("1.2.840.113549.1.1.11", _) => &signature::RSA_PKCS1_2048_8192_SHA256,
         ("1.2.840.113549.1.1.12", _) => &signature::RSA_PKCS1_2048_8192_SHA384,
         ("1.2.840.113549.1.1.13", _) => &signature::RSA_PKCS1_2048_8192_SHA512,
@@ -103,7 +107,7 @@ mod tests {
     use super::*;
     use crate::{Authorities, ClusterSecret, Realm};
 
-    /// `openssl req -new -newkey KIND -nodes -keyout /dev/null -subj "/O=dev/O=ops/CN=alice"`
+    /// Generated with `openssl req -new -newkey KIND -nodes -keyout /dev/null -subj "/O=dev/O=ops/CN=alice"`
     const SAMPLE_REQUESTS: [&str; 4] = [
         include_str!("testdata/p256.csr"),
         include_str!("testdata/p384.csr"),
@@ -115,12 +119,14 @@ mod tests {
     fn a_certificate_issued_for_a_valid_request_is_accepted_by_the_api() {
         let secret = ClusterSecret::parse("one 0123456789abcdefghijklmnopqrstuv").unwrap();
         let authorities = Authorities::new(&secret, Realm::Api);
-        let from = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
         for pem in SAMPLE_REQUESTS {
             let request = CertificateRequest::parse(pem.as_bytes()).unwrap();
-            let valid = (from, from + Duration::from_secs(60));
-            let chain = authorities.grant(&request, valid, [1; 32]).unwrap();
-            let verified = authorities.verify_client(&chain[0], from);
+            let valid = (now, now + Duration::from_secs(60));
+            let chain = authorities
+                .issue_for_request(&request, valid, [1; 32])
+                .unwrap();
+            let verified = authorities.verify_client(&chain[0], now);
             assert_eq!((verified.user.as_str(), verified.problem), ("alice", None));
             assert_eq!(verified.groups, ["dev", "ops"]);
         }
@@ -128,17 +134,17 @@ mod tests {
 
     #[test]
     fn a_request_with_a_wrong_signature_is_refused() {
-        let parse = |pem: &str| CertificateRequest::parse(pem.as_bytes()).unwrap_err();
-        assert_eq!(parse("no request"), RequestError::Unreadable);
+        let error_of = |pem: &str| CertificateRequest::parse(pem.as_bytes()).unwrap_err();
+        assert_eq!(error_of("no request"), RequestError::Unreadable);
         // Change one letter of the signature, which is at the end of the request.
         let mut lines: Vec<String> = SAMPLE_REQUESTS[2].lines().map(str::to_owned).collect();
-        let last = lines.len() - 3;
-        let other = if lines[last].starts_with('A') {
+        let signature_line = lines.len() - 3;
+        let other_letter = if lines[signature_line].starts_with('A') {
             "B"
         } else {
             "A"
         };
-        lines[last].replace_range(..1, other);
-        assert_eq!(parse(&lines.join("\n")), RequestError::Signature);
+        lines[signature_line].replace_range(..1, other_letter);
+        assert_eq!(error_of(&lines.join("\n")), RequestError::Signature);
     }
 }

@@ -5,7 +5,8 @@ use ring::hmac;
 
 use crate::secret::ClusterSecret;
 
-/// Seals data for a node. While the secret is being replaced there are two keys, and the newer one is used to seal.
+/// The keys that compute and verify seals. While the secret is being replaced, there are two keys. The newer key
+/// computes seals, and both keys verify them.
 pub struct Seals(Vec<hmac::Key>);
 
 impl Seals {

@@ -72,31 +72,32 @@ impl ClusterSecret {
         }
         match lines[..] {
             [] => Err(SecretError::Empty),
-            [current] => Ok(Self::of(current, None)),
-            [current, previous] => Ok(Self::of(current, Some(previous))),
+            [current] => Ok(Self::from_texts(current, None)),
+            [current, previous] => Ok(Self::from_texts(current, Some(previous))),
             _ => Err(SecretError::Lines(lines.len())),
         }
     }
 
-    fn of(current: &str, previous: Option<&str>) -> Self {
+    fn from_texts(current: &str, previous: Option<&str>) -> Self {
         Self {
             current: current.to_owned(),
             previous: previous.map(str::to_owned),
         }
     }
 
-    /// The text of a new secret.
+    /// Returns the text of a new secret. `entropy` must be fresh, secret random bytes.
     pub fn generate(entropy: [u8; 32]) -> String {
         hex(&entropy)
     }
 
-    /// A key for one purpose. It is the same on every member, and does not reveal the keys for other purposes.
+    /// Derives a key from the current secret. `purpose` is a label that says what the key is for. The key is the same
+    /// on every member, and does not reveal the keys for other purposes.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         derive(self.current.as_bytes(), purpose)
     }
 
-    /// The keys for a purpose that are valid now, the newest first. Signatures by an older secret stay valid until that
-    /// secret is removed.
+    /// Derives a key for `purpose` from each secret, the current secret first. With these keys, signatures by the
+    /// previous secret stay valid until that secret is removed.
     pub fn derive_all(&self, purpose: &str) -> Vec<[u8; 32]> {
         let keys = self.all().map(|secret| derive(secret, purpose));
         keys.collect()
@@ -110,7 +111,7 @@ impl ClusterSecret {
     /// Splits this value into one `ClusterSecret` for the current secret and, if present, one for the previous secret.
     pub fn split(&self) -> Vec<Self> {
         let texts = std::iter::once(&self.current).chain(&self.previous);
-        texts.map(|text| Self::of(text, None)).collect()
+        texts.map(|text| Self::from_texts(text, None)).collect()
     }
 
     /// The secrets, the newest first.
@@ -132,15 +133,15 @@ pub(crate) fn fingerprint(secret: &[u8]) -> String {
     hex(&derive(secret, "name")[..4])
 }
 
-/// HKDF-SHA256 (RFC 5869).
+/// Derives a key from a secret with HKDF-SHA256 (RFC 5869). Each `purpose` gives a different key.
 pub(crate) fn derive(secret: &[u8], purpose: &str) -> [u8; 32] {
     let key = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret);
     let mut derived = [0; 32];
     let info = [purpose.as_bytes()];
-    let filled = key
+    let result = key
         .expand(&info, hkdf::HKDF_SHA256)
-        .and_then(|okm| okm.fill(&mut derived));
-    filled.expect("HKDF-SHA256 gives up to 8,160 bytes");
+        .and_then(|key_material| key_material.fill(&mut derived));
+    result.expect("HKDF-SHA256 gives up to 8,160 bytes");
     derived
 }
 
@@ -176,17 +177,22 @@ mod tests {
 
     #[test]
     fn each_purpose_and_each_secret_gives_a_different_key() {
-        let [one, other] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
-        let both = ClusterSecret::parse(&format!("{one}\n{other}")).unwrap();
-        let [one, other] = [one, other].map(|text| ClusterSecret::parse(&text).unwrap());
-        assert_ne!(one.derive("a"), one.derive("b"));
-        assert_ne!(one.derive("a"), other.derive("a"));
-        assert_eq!(both.derive("a"), one.derive("a"));
-        assert_eq!(both.derive_all("a"), [one.derive("a"), other.derive("a")]);
-        assert_eq!(both.fingerprint(), one.fingerprint());
-        assert!(both.split() == [one.clone(), other]);
-        assert!(!format!("{one:?}").contains("0123456789"));
+        let [current_secret, previous_secret] =
+            ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
+        let both = ClusterSecret::parse(&format!("{current_secret}\n{previous_secret}")).unwrap();
+        let [current_secret, previous_secret] =
+            [current_secret, previous_secret].map(|text| ClusterSecret::parse(&text).unwrap());
+        assert_ne!(current_secret.derive("a"), current_secret.derive("b"));
+        assert_ne!(current_secret.derive("a"), previous_secret.derive("a"));
+        assert_eq!(both.derive("a"), current_secret.derive("a"));
+        assert_eq!(
+            both.derive_all("a"),
+            [current_secret.derive("a"), previous_secret.derive("a")]
+        );
+        assert_eq!(both.fingerprint(), current_secret.fingerprint());
+        assert!(both.split() == [current_secret.clone(), previous_secret]);
+        assert!(!format!("{current_secret:?}").contains("0123456789"));
         // Existing clusters depend on this value: it must never change.
-        assert_eq!(one.fingerprint(), "bcb73d9b");
+        assert_eq!(current_secret.fingerprint(), "bcb73d9b");
     }
 }

@@ -18,7 +18,7 @@ const MAGIC: &[u8; 16] = b"kagero sealed 1\n";
 const FINGERPRINT_BYTES: usize = 8;
 const SALT_BYTES: usize = 32;
 /// The size of the header, which comes before the first piece.
-pub const HEAD_BYTES: usize = MAGIC.len() + FINGERPRINT_BYTES + SALT_BYTES;
+pub const HEADER_BYTES: usize = MAGIC.len() + FINGERPRINT_BYTES + SALT_BYTES;
 /// The size of a piece before it is sealed. Only the last piece may be shorter.
 pub const PIECE_BYTES: usize = 1 << 20;
 /// Bytes that sealing adds to a piece.
@@ -28,6 +28,7 @@ pub const TAG_BYTES: usize = 16;
 pub struct SealedObject {
     key: LessSafeKey,
     path: Vec<u8>,
+    /// The number of pieces that were sealed or opened so far.
     piece_count: u32,
 }
 
@@ -46,20 +47,20 @@ pub enum OpenError {
 }
 
 impl SealedObject {
-    /// Starts a new object. Returns the object's header and the sealer for its pieces. `salt` must be fresh random
-    /// bytes.
+    /// Starts a new object. Returns the object's header and the `SealedObject` that seals its pieces. `salt` must be
+    /// fresh random bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
         let newest = secret
             .all()
             .next()
             .expect("there is always a current secret");
-        let head = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
-        (head, Self::new(newest, path, &salt))
+        let header = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
+        (header, Self::new(newest, path, &salt))
     }
 
-    /// Starts to open an object. `head` must contain the object's header.
-    pub fn open(secret: &ClusterSecret, path: &str, head: &[u8]) -> Result<Self, OpenError> {
-        let rest = head.strip_prefix(MAGIC).ok_or(OpenError::NotEncrypted)?;
+    /// Starts to open an object. `header` must contain the object's header.
+    pub fn open(secret: &ClusterSecret, path: &str, header: &[u8]) -> Result<Self, OpenError> {
+        let rest = header.strip_prefix(MAGIC).ok_or(OpenError::NotEncrypted)?;
         let (stored_fingerprint, rest) = rest
             .split_at_checked(FINGERPRINT_BYTES)
             .ok_or(OpenError::Changed)?;
@@ -72,8 +73,8 @@ impl SealedObject {
     }
 
     fn new(secret: &[u8], path: &str, salt: &[u8]) -> Self {
-        let objects_key = derive(secret, "objects");
-        let key = derive(&[&objects_key[..], salt].concat(), "object");
+        let base_key = derive(secret, "objects");
+        let key = derive(&[&base_key[..], salt].concat(), "object");
         let key = UnboundKey::new(&AES_256_GCM, &key).expect("the derived key has 32 bytes");
         Self {
             key: LessSafeKey::new(key),
@@ -95,7 +96,7 @@ impl SealedObject {
         Nonce::assume_unique_for_key(nonce)
     }
 
-    /// Seals the next piece, which has [`PIECE_BYTES`], or fewer if it is the last one.
+    /// Seals the next piece in place. The piece must have [`PIECE_BYTES`] bytes; only the last piece may be shorter.
     pub fn seal_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
         let nonce = self.next_nonce(is_last);
         let sealed = self
@@ -124,8 +125,9 @@ mod tests {
         ClusterSecret::parse(text).unwrap()
     }
 
+    /// Returns the object's header and its sealed pieces.
     fn seal(secret: &ClusterSecret, path: &str, pieces: &[&[u8]]) -> (Vec<u8>, Vec<Vec<u8>>) {
-        let (head, mut object) = SealedObject::create(secret, path, [7; 32]);
+        let (header, mut object) = SealedObject::create(secret, path, [7; 32]);
         let last = pieces.len() - 1;
         let sealed = pieces.iter().enumerate().map(|(index, piece)| {
             let mut piece = piece.to_vec();
@@ -133,15 +135,15 @@ mod tests {
             piece
         });
         let sealed = sealed.collect();
-        (head, sealed)
+        (header, sealed)
     }
 
     fn open(
         secret: &ClusterSecret,
         path: &str,
-        (head, pieces): &(Vec<u8>, Vec<Vec<u8>>),
+        (header, pieces): &(Vec<u8>, Vec<Vec<u8>>),
     ) -> Result<Vec<u8>, OpenError> {
-        let mut object = SealedObject::open(secret, path, head)?;
+        let mut object = SealedObject::open(secret, path, header)?;
         let mut content = Vec::new();
         for (index, piece) in pieces.iter().enumerate() {
             let mut piece = piece.clone();
@@ -154,30 +156,33 @@ mod tests {
     fn a_sealed_object_opens_only_with_its_own_secret_and_path() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let sealed = seal(&secret(&old), "a", &[b"one", b"two"]);
-        let both = secret(&format!("{new}\n{old}"));
-        assert_eq!(open(&both, "a", &sealed).unwrap(), b"onetwo");
+        let both_secrets = secret(&format!("{new}\n{old}"));
+        assert_eq!(open(&both_secrets, "a", &sealed).unwrap(), b"onetwo");
         assert!(!sealed.1.concat().windows(3).any(|part| part == b"one"));
-        let other = open(&secret(&new), "a", &sealed).unwrap_err().to_string();
-        assert!(other.contains(&secret(&old).fingerprint()), "{other}");
-        let (head, pieces) = sealed.clone();
+        let error = open(&secret(&new), "a", &sealed).unwrap_err().to_string();
+        assert!(error.contains(&secret(&old).fingerprint()), "{error}");
+        let (header, pieces) = sealed.clone();
         let [one, two] = <[Vec<u8>; 2]>::try_from(pieces).unwrap();
         let mut tampered = one.clone();
         tampered[0] ^= 1;
-        for changed in [
+        for changed_pieces in [
             vec![one.clone()],
             vec![two.clone()],
             vec![two.clone(), one.clone()],
             vec![tampered, two],
             vec![one, Vec::new()],
         ] {
-            let opened = open(&both, "a", &(head.clone(), changed));
+            let opened = open(&both_secrets, "a", &(header.clone(), changed_pieces));
             assert_eq!(opened, Err(OpenError::Changed));
         }
-        assert_eq!(open(&both, "b", &sealed), Err(OpenError::Changed));
+        assert_eq!(open(&both_secrets, "b", &sealed), Err(OpenError::Changed));
         let plain = (b"{}".to_vec(), Vec::new());
-        assert_eq!(open(&both, "a", &plain), Err(OpenError::NotEncrypted));
         assert_eq!(
-            open(&both, "a", &(head[..20].to_vec(), Vec::new())),
+            open(&both_secrets, "a", &plain),
+            Err(OpenError::NotEncrypted)
+        );
+        assert_eq!(
+            open(&both_secrets, "a", &(header[..20].to_vec(), Vec::new())),
             Err(OpenError::Changed)
         );
     }

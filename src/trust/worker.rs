@@ -1,7 +1,7 @@
 //! Workers: nodes that run pods and do not have the cluster's secret.
 //!
 //! An operator gives workers a [`JoinToken`]. The token lists the names that the nodes may have, and is signed with a
-//! key that is derived from the secret. So tokens need not be stored, and they stay valid after the loss of all
+//! key that is derived from the secret. Therefore tokens need not be stored, and they stay valid after the loss of all
 //! machines.
 //!
 //! A worker sends its token to a member and receives a [`WorkerCertificate`], which names one node and expires soon.
@@ -18,37 +18,41 @@ use serde::{Deserialize, Serialize};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::authority::{Authorities, Leaf, Realm, Uses, pkcs8, public_key_info, secret_key};
+use crate::authority::{
+    Authorities, CertificateUsage, LeafSpec, Realm, pkcs8, public_key_info, secret_key,
+};
 use crate::secret::ClusterSecret;
 use crate::subject::{COMMON_NAME, ORGANISATION, attribute_values};
 
-/// The prefix of every token, which makes it recognisable.
-const PREFIX: &str = "kagero-join";
-/// The longest token that is read, in bytes. A typical token has 700 bytes.
+/// The prefix of every token, which makes the token recognisable. A token is `PREFIX.CLAIMS.SIGNATURE.AUTHORITY`, with
+/// the last three parts in Base64.
+const TOKEN_PREFIX: &str = "kagero-join";
+/// The maximum length of a token, in bytes. A typical token has 700 bytes.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// How long a worker's certificate is valid.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 /// A certificate's validity starts this long before it is issued, so that members with slow clocks accept it.
 const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
-/// The prefix of the subject component that names the token.
+/// A worker's certificate has several organisations in its subject, called parts here. This is the prefix of the part
+/// that names the token.
 const TOKEN_PART_PREFIX: &str = "token/";
-/// The prefix of the subject component that distinguishes processes with the same node name.
+/// The prefix of the subject part that distinguishes processes with the same node name.
 const PROCESS_PART_PREFIX: &str = "process/";
-/// The prefix of a subject component that names a label.
+/// The prefix of a subject part that names a label.
 const LABEL_PART_PREFIX: &str = "label/";
 /// In a token, this label value means that each node may choose its own value.
 const ANY_VALUE: &str = "*";
 
 /// What a token allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Allowed {
+pub struct TokenScope {
     /// The token's own name, by which it can be revoked.
     pub token: String,
     /// The names that nodes may have; `*` stands for any text.
     pub nodes: Vec<String>,
     /// The labels that the nodes get. If a value is `*`, each node may choose the value or omit the label.
     pub labels: BTreeMap<String, String>,
-    /// The token's expiry, in seconds since 1970. No new node can join with it afterwards.
+    /// The token's expiry, in seconds since 1970. After this time, no new node can join with the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<u64>,
 }
@@ -56,9 +60,9 @@ pub struct Allowed {
 /// The name and labels that a joining node requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Labels that its operator gave it.
+    /// The labels that the operator gave the node.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -68,7 +72,7 @@ pub struct JoinRequest {
 pub struct JoinToken {
     /// The complete token.
     pub text: String,
-    /// The certificate of the members' authority, in DER.
+    /// The CA certificate of the cluster's members, in DER.
     pub authority: Vec<u8>,
 }
 
@@ -78,7 +82,7 @@ pub struct JoinToken {
 pub struct TokenError;
 
 /// Signs and verifies join tokens. It has one key, or two while the secret is being replaced.
-pub struct JoinTokens {
+pub struct JoinTokenIssuer {
     keys: Vec<hmac::Key>,
     secret: ClusterSecret,
 }
@@ -88,23 +92,23 @@ pub struct JoinTokens {
 pub struct WorkerCertificate {
     /// The node's name.
     pub node: String,
-    /// The name of the token with which it joined.
+    /// The name of the token with which the node joined.
     pub token: String,
-    /// Distinguishes this process from others with the same node name. It stays the same when the certificate is
-    /// renewed.
+    /// An id that distinguishes this process from others with the same node name. The id stays the same when the
+    /// certificate is renewed.
     pub process: String,
     /// The node's labels, without the standard labels of every node.
     pub labels: BTreeMap<String, String>,
     /// The start of the certificate's validity.
-    pub from: SystemTime,
+    pub valid_from: SystemTime,
     /// The end of the certificate's validity.
-    pub until: SystemTime,
+    pub valid_until: SystemTime,
 }
 
 /// A worker's key pair. The private key never leaves the worker.
 pub struct WorkerKey {
     /// The private key, as PKCS #8.
-    pub key: Vec<u8>,
+    pub private: Vec<u8>,
     /// The public key (SEC 1).
     pub public: Vec<u8>,
 }
@@ -116,7 +120,7 @@ impl WorkerKey {
         let public = SigningKey::from(&key).verifying_key().to_sec1_point(false);
         Self {
             public: public.as_bytes().to_vec(),
-            key: pkcs8(&key),
+            private: pkcs8(&key),
         }
     }
 }
@@ -127,7 +131,7 @@ impl JoinToken {
         let text = text.trim();
         let mut parts = text.rsplitn(4, '.');
         let authority = parts.next().and_then(|part| BASE64.decode(part).ok());
-        let is_complete = parts.nth(1).is_some() && parts.next() == Some(PREFIX);
+        let is_complete = parts.nth(1).is_some() && parts.next() == Some(TOKEN_PREFIX);
         let authority = authority.filter(|_| is_complete && text.len() <= TOKEN_BYTES_MAX);
         Ok(Self {
             authority: authority
@@ -138,7 +142,7 @@ impl JoinToken {
     }
 }
 
-impl JoinTokens {
+impl JoinTokenIssuer {
     /// Derives the keys from the secret. Equal secrets give equal keys.
     pub fn new(secret: &ClusterSecret) -> Self {
         let keys = secret.derive_all("join tokens").into_iter();
@@ -150,62 +154,65 @@ impl JoinTokens {
         }
     }
 
-    /// Makes a token.
-    pub fn sign(&self, allowed: &Allowed) -> String {
-        let claims = serde_json::to_vec(allowed).expect("`Allowed` has only string keys");
+    /// Makes a signed token with this scope.
+    pub fn sign(&self, scope: &TokenScope) -> String {
+        let claims = serde_json::to_vec(scope).expect("`TokenScope` has only string keys");
         let claims = BASE64.encode(claims);
-        let seal = BASE64.encode(hmac::sign(&self.keys[0], claims.as_bytes()));
+        let signature = BASE64.encode(hmac::sign(&self.keys[0], claims.as_bytes()));
         let members = Authorities::new(&self.secret, Realm::Members);
         let authority = members
             .roots()
             .next()
             .expect("there is always an authority");
-        format!("{PREFIX}.{claims}.{seal}.{}", BASE64.encode(authority))
+        format!(
+            "{TOKEN_PREFIX}.{claims}.{signature}.{}",
+            BASE64.encode(authority)
+        )
     }
 
-    /// What a token allows; `None` if this cluster did not sign it. Unauthenticated clients can trigger this check, so
-    /// it is designed to take only microseconds.
-    pub fn read(&self, token: &str) -> Option<Allowed> {
+    /// Verifies a token, and returns its scope; `None` if this cluster did not sign the token. Unauthenticated clients
+    /// can trigger this check, so it is designed to take only microseconds.
+    pub fn verify(&self, token: &str) -> Option<TokenScope> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
         let mut parts = token.trim().split('.').skip(1);
-        let (claims, seal) = (parts.next()?, BASE64.decode(parts.next()?).ok()?);
-        let is_ours = |key| hmac::verify(key, claims.as_bytes(), &seal).is_ok();
-        let is_verified = self.keys.iter().any(is_ours);
+        let (claims, signature) = (parts.next()?, BASE64.decode(parts.next()?).ok()?);
+        let is_signed_with = |key| hmac::verify(key, claims.as_bytes(), &signature).is_ok();
+        let is_verified = self.keys.iter().any(is_signed_with);
         let claims = is_verified.then(|| BASE64.decode(claims).ok()).flatten()?;
         serde_json::from_slice(&claims).ok()
     }
 
-    /// Issues a certificate for a node's public key. Refuses a requested name or label that `allowed` does not permit.
-    /// Labels with a fixed value are taken from `allowed`. For a renewal, `process` is the process id in the old
-    /// certificate; otherwise it is `None`.
+    /// Issues a certificate for a node's public key, and returns the certificate chain in DER. Refuses a requested name
+    /// or label that `scope` does not permit. Labels with a fixed value are taken from `scope`. For a renewal,
+    /// `process` is the process id in the old certificate; otherwise it is `None`.
     ///
     /// # Errors
     /// Returns the reason for the refusal, as a sentence without a full stop.
     pub fn certify(
         &self,
-        (allowed, request): (&Allowed, &JoinRequest),
-        (key, process): (&[u8], Option<&str>),
+        (scope, request): (&TokenScope, &JoinRequest),
+        (public_key, process): (&[u8], Option<&str>),
         now: SystemTime,
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, String> {
-        let labels = allowed.labels_for(request)?;
-        let process = process.map_or_else(|| process_id(key), str::to_owned);
-        let key = VerifyingKey::from_sec1_bytes(key);
+        let labels = scope.labels_for(request)?;
+        let process = process.map_or_else(|| process_id(public_key), str::to_owned);
+        let key = VerifyingKey::from_sec1_bytes(public_key);
         let key = key.map_err(|_| "this is not a public key".to_owned())?;
         let labels = labels
             .iter()
             .map(|(key, value)| format!("{LABEL_PART_PREFIX}{key}={value}"));
-        let token = format!("{TOKEN_PART_PREFIX}{}", allowed.token);
+        let token = format!("{TOKEN_PART_PREFIX}{}", scope.token);
         let parts = [token, format!("{PROCESS_PART_PREFIX}{process}")];
         let parts: Vec<_> = parts.into_iter().chain(labels).collect();
-        let leaf = Leaf {
+        let leaf = LeafSpec {
             user: &request.node,
             groups: &parts,
             names: &[],
             addresses: &[],
-            uses: Uses::Both,
+            uses: CertificateUsage::Both,
             valid: Some((now - CLOCK_SKEW, now + CERTIFICATE_LIFETIME)),
         };
         let authorities = Authorities::new(&self.secret, Realm::Workers);
@@ -214,7 +221,7 @@ impl JoinTokens {
     }
 }
 
-impl Allowed {
+impl TokenScope {
     /// Whether a node may have this name.
     pub fn allows_node(&self, node: &str) -> bool {
         self.nodes
@@ -254,7 +261,7 @@ impl Allowed {
     }
 }
 
-impl From<&WorkerCertificate> for Allowed {
+impl From<&WorkerCertificate> for TokenScope {
     /// A node that has a certificate may renew it with the same name and labels.
     fn from(certificate: &WorkerCertificate) -> Self {
         Self {
@@ -268,35 +275,35 @@ impl From<&WorkerCertificate> for Allowed {
 
 impl WorkerCertificate {
     /// Parses a worker's certificate. The signature is not verified here; TLS does that.
-    pub fn read(der: &[u8]) -> Option<Self> {
+    pub fn parse(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let subject = certificate.tbs_certificate().subject();
         let parts = attribute_values(subject, ORGANISATION);
-        let values_with = |start| {
+        let parts_with_prefix = |prefix| {
             parts
                 .iter()
-                .filter_map(move |part| part.strip_prefix(start))
+                .filter_map(move |part| part.strip_prefix(prefix))
         };
-        let labels = values_with(LABEL_PART_PREFIX).filter_map(|label| label.split_once('='));
+        let labels = parts_with_prefix(LABEL_PART_PREFIX).filter_map(|label| label.split_once('='));
         let validity = certificate.tbs_certificate().validity();
         Some(Self {
             node: attribute_values(subject, COMMON_NAME).pop()?,
-            token: values_with(TOKEN_PART_PREFIX).next()?.to_owned(),
-            process: values_with(PROCESS_PART_PREFIX)
+            token: parts_with_prefix(TOKEN_PART_PREFIX).next()?.to_owned(),
+            process: parts_with_prefix(PROCESS_PART_PREFIX)
                 .next()
                 .unwrap_or_default()
                 .to_owned(),
             labels: labels
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect(),
-            from: validity.not_before.to_system_time(),
-            until: validity.not_after.to_system_time(),
+            valid_from: validity.not_before.to_system_time(),
+            valid_until: validity.not_after.to_system_time(),
         })
     }
 
-    /// Whether it is valid now.
+    /// Whether the certificate is valid at the time `now`.
     pub fn is_valid(&self, now: SystemTime) -> bool {
-        (self.from..=self.until).contains(&now)
+        (self.valid_from..=self.valid_until).contains(&now)
     }
 }
 
@@ -314,8 +321,8 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some(text) = text.strip_prefix(start) else {
         return false;
     };
-    let mut ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    ends.any(|at| matches_pattern(rest, &text[at..]))
+    let mut split_points = text.char_indices().map(|(at, _)| at).chain([text.len()]);
+    split_points.any(|at| matches_pattern(rest, &text[at..]))
 }
 
 #[cfg(test)]
@@ -323,22 +330,22 @@ mod tests {
     use super::*;
 
     fn secret(lines: &[&str]) -> ClusterSecret {
-        let long = |line: &&str| format!("{line} 0123456789abcdefghijklmnopqrstuv");
-        ClusterSecret::parse(&lines.iter().map(long).collect::<Vec<_>>().join("\n")).unwrap()
+        let padded = |line: &&str| format!("{line} 0123456789abcdefghijklmnopqrstuv");
+        ClusterSecret::parse(&lines.iter().map(padded).collect::<Vec<_>>().join("\n")).unwrap()
     }
 
-    fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    fn label_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         let pairs = pairs.iter();
         pairs
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
             .collect()
     }
 
-    fn spot_permissions() -> Allowed {
-        Allowed {
+    fn spot_scope() -> TokenScope {
+        TokenScope {
             token: "spot".to_owned(),
             nodes: vec!["spot-*".to_owned()],
-            labels: map(&[("pool", "spot"), ("zone", "*")]),
+            labels: label_map(&[("pool", "spot"), ("zone", "*")]),
             ends: Some(7),
         }
     }
@@ -346,33 +353,36 @@ mod tests {
     fn join_request(node: &str, labels: &[(&str, &str)]) -> JoinRequest {
         JoinRequest {
             node: node.to_owned(),
-            labels: map(labels),
+            labels: label_map(labels),
         }
     }
 
     #[test]
     fn a_token_is_valid_for_one_cluster_and_keeps_its_content() {
-        let token = JoinTokens::new(&secret(&["old"])).sign(&spot_permissions());
+        let token = JoinTokenIssuer::new(&secret(&["old"])).sign(&spot_scope());
         for lines in [&["old"][..], &["new", "old"]] {
             assert_eq!(
-                JoinTokens::new(&secret(lines)).read(&token),
-                Some(spot_permissions())
+                JoinTokenIssuer::new(&secret(lines)).verify(&token),
+                Some(spot_scope())
             );
         }
-        assert_eq!(JoinTokens::new(&secret(&["new"])).read(&token), None);
-        let read = JoinToken::parse(&format!("{token}\n")).unwrap();
+        assert_eq!(JoinTokenIssuer::new(&secret(&["new"])).verify(&token), None);
+        let parsed = JoinToken::parse(&format!("{token}\n")).unwrap();
         let members = Authorities::new(&secret(&["old"]), Realm::Members);
-        assert!(members.roots().eq([&*read.authority]));
+        assert!(members.roots().eq([&*parsed.authority]));
         let claims = BASE64.encode(
-            serde_json::to_vec(&Allowed {
+            serde_json::to_vec(&TokenScope {
                 ends: None,
-                ..spot_permissions()
+                ..spot_scope()
             })
             .unwrap(),
         );
         let parts: Vec<_> = token.split('.').collect();
         let forged = [parts[0], &claims, parts[2], parts[3]].join(".");
-        assert_eq!(JoinTokens::new(&secret(&["old"])).read(&forged), None);
+        assert_eq!(
+            JoinTokenIssuer::new(&secret(&["old"])).verify(&forged),
+            None
+        );
         for wrong in ["", "a.b.c.d", "kagero-join.a.b", parts[0]] {
             assert!(JoinToken::parse(wrong).is_err(), "{wrong}");
         }
@@ -380,27 +390,30 @@ mod tests {
 
     #[test]
     fn a_certificate_contains_only_what_the_token_allows() {
-        let tokens = JoinTokens::new(&secret(&["one"]));
+        let tokens = JoinTokenIssuer::new(&secret(&["one"]));
         let key = WorkerKey::new([1; 32]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let issue = |join_request: JoinRequest| {
             let chain = tokens.certify(
-                (&spot_permissions(), &join_request),
+                (&spot_scope(), &join_request),
                 (&key.public, None),
                 now,
                 [2; 32],
             )?;
-            WorkerCertificate::read(&chain[0]).ok_or_else(|| "unreadable".to_owned())
+            WorkerCertificate::parse(&chain[0]).ok_or_else(|| "unreadable".to_owned())
         };
         let issued = issue(join_request("spot-7", &[("zone", "a=b")])).unwrap();
         assert_eq!((&*issued.node, &*issued.token), ("spot-7", "spot"));
-        assert_eq!(issued.labels, map(&[("pool", "spot"), ("zone", "a=b")]));
-        let [before, soon, late] =
+        assert_eq!(
+            issued.labels,
+            label_map(&[("pool", "spot"), ("zone", "a=b")])
+        );
+        let [at_start, just_issued, expired] =
             [0, 3_601, 90_002].map(|s| now - CLOCK_SKEW + Duration::from_secs(s));
         assert!(
-            !issued.is_valid(before - CLOCK_SKEW)
-                && issued.is_valid(soon)
-                && !issued.is_valid(late)
+            !issued.is_valid(at_start - CLOCK_SKEW)
+                && issued.is_valid(just_issued)
+                && !issued.is_valid(expired)
         );
         let error_of = |node, labels: &[_]| issue(join_request(node, labels)).unwrap_err();
         assert!(error_of("n1", &[]).contains("spot-*"));
@@ -408,22 +421,22 @@ mod tests {
         assert!(error_of("spot-7", &[("disk", "ssd")]).contains("--labels disk=*"));
         let certify = |key: &[u8], process| {
             tokens.certify(
-                (&spot_permissions(), &join_request("spot-7", &[])),
+                (&spot_scope(), &join_request("spot-7", &[])),
                 (key, process),
                 now,
                 [2; 32],
             )
         };
         assert!(certify(b"key", None).is_err());
-        let process = |key: &WorkerKey, before| {
-            let chain = certify(&key.public, before).unwrap();
-            WorkerCertificate::read(&chain[0]).unwrap().process
+        let process_of = |key: &WorkerKey, old_process| {
+            let chain = certify(&key.public, old_process).unwrap();
+            WorkerCertificate::parse(&chain[0]).unwrap().process
         };
-        let other = WorkerKey::new([3; 32]);
-        assert_eq!(process(&key, None), issued.process);
-        assert_ne!(process(&other, None), issued.process);
+        let other_key = WorkerKey::new([3; 32]);
+        assert_eq!(process_of(&key, None), issued.process);
+        assert_ne!(process_of(&other_key, None), issued.process);
         assert_eq!(
-            process(&other, Some(&issued.process)),
+            process_of(&other_key, Some(&issued.process)),
             issued.process,
             "a renewal should keep the process id"
         );

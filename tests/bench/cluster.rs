@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
-use kagero::env::tls::User;
+use kagero::env::tls::TlsClient;
 use kagero_trust::SERVER_NAME;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -90,7 +90,8 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 }
 
 impl Cluster {
-    /// Starts three members that run only the replicated store. Each member is a process of this benchmark's executable.
+    /// Starts three members that run only the replicated store. Each member is a process of this benchmark's
+    /// executable.
     pub async fn start_members() -> Result<Self> {
         let (contacts, client_addresses, temp_dir) = (
             free_addresses(MEMBERS).await?,
@@ -138,7 +139,7 @@ impl Cluster {
         let authority = pem("/clusters/0/cluster/certificate-authority-data")?;
         let certificate = pem("/users/0/user/client-certificate-data")?;
         let key = pem("/users/0/user/client-key-data")?;
-        let user = User::new(
+        let user = TlsClient::new(
             Rc::new(Tcp),
             &authority,
             Some((&certificate, &key)),
@@ -276,7 +277,13 @@ impl Cluster {
             for client_address in &self.client_addresses {
                 let is_leader = match kind {
                     ClusterKind::Members => {
-                        async { MemberClient::connect(client_address).await?.is_leader().await }.await
+                        async {
+                            MemberClient::connect(client_address)
+                                .await?
+                                .is_leader()
+                                .await
+                        }
+                        .await
                     }
                     ClusterKind::Etcd => {
                         async { Etcd::connect(client_address).await?.is_leader().await }.await

@@ -46,11 +46,17 @@ impl Etcd {
             }
         });
         let address = address.to_owned();
-        Ok(Self { request_sender, address })
+        Ok(Self {
+            request_sender,
+            address,
+        })
     }
 
     /// Starts a gRPC call. Returns the future response, and the stream for the request's messages.
-    async fn open_call(&self, path: &str) -> Result<(h2::client::ResponseFuture, SendStream<Bytes>)> {
+    async fn open_call(
+        &self,
+        path: &str,
+    ) -> Result<(h2::client::ResponseFuture, SendStream<Bytes>)> {
         let request = Request::post(format!("http://{}{path}", self.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
@@ -83,8 +89,8 @@ impl Etcd {
         Ok(answer.freeze())
     }
 
-    /// Whether this member leads, which is the case if its own id is the leader's id. In `StatusResponse`, field 4 is the
-    /// leader's id and field 1 is the header. Field 2 of the header is the member's id.
+    /// Whether this member leads, which is the case if its own id is the leader's id. In `StatusResponse`, field 4 is
+    /// the leader's id and field 1 is the header. Field 2 of the header is the member's id.
     pub async fn is_leader(&self) -> Result<bool> {
         let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
         let (mut own_id, mut leader_id) = (0, 0);
@@ -136,8 +142,8 @@ impl Store for Etcd {
         })
     }
 
-    /// Opens all watches on one stream. Field 1 of each message is a `WatchCreateRequest`, in which field 1 is `key` and
-    /// field 2 is `range_end`. In `WatchResponse`, field 11 holds the events.
+    /// Opens all watches on one stream. Field 1 of each message is a `WatchCreateRequest`, in which field 1 is `key`
+    /// and field 2 is `range_end`. In `WatchResponse`, field 11 holds the events.
     fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let (response, mut body) = self.open_call("/etcdserverpb.Watch/Watch").await?;

@@ -16,9 +16,9 @@ use kagero::actors::protocol::dial::{PeerIntroduction, greet};
 use kagero::actors::protocol::messages::WATCH_BATCHES_MAX;
 use kagero::actors::protocol::wire::{Contact, FromDialler};
 use kagero::actors::raft::peer::{
-    EnvelopesReceived, ProgressListeners, Propose, Published, RaftPeer, ReadIndex, StartRaft,
+    EnvelopesReceived, PeerListeners, Propose, Published, RaftPeer, ReadIndex, StartRaft,
 };
-use kagero::actors::raft::transport::Peers;
+use kagero::actors::raft::transport::RaftTransport;
 use kagero::env::clock::{Clock, SystemClock};
 use kagero::env::entropy::Entropy;
 use kagero::env::frames::{self, Inbox, Outbox};
@@ -103,8 +103,8 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
     let (published, entropy) = (hub.clone().recipient(), Entropy::from_system());
     let peer = RaftPeer::create(|ctx| {
         let disconnect_recipient = ctx.address().recipient();
-        let listeners = ProgressListeners {
-            send: Peers::new(introduction, network, entropy.clone(), disconnect_recipient)
+        let listeners = PeerListeners {
+            send: RaftTransport::new(introduction, network, entropy.clone(), disconnect_recipient)
                 .start()
                 .recipient(),
             published,

@@ -81,7 +81,14 @@ fn measure_rate(node_count: usize, constraints: Constraints, replicas: usize) ->
     )?;
     #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
     let started_at = Instant::now();
-    schedule_pods(&mut cluster, &cache, constraints, replicas, measured_pods, "app")?;
+    schedule_pods(
+        &mut cluster,
+        &cache,
+        constraints,
+        replicas,
+        measured_pods,
+        "app",
+    )?;
     Ok(measured_pods as f64 / started_at.elapsed().as_secs_f64())
 }
 
@@ -112,7 +119,7 @@ fn schedule_pods(
         {
             pending.push(pod);
         }
-        let plan = plan(&cluster.with_storage(cache), &pending, &mut entropy);
+        let plan = plan(&cluster.with_cache(cache), &pending, &mut entropy);
         ensure!(plan.unschedulable.is_empty(), "{:?}", plan.unschedulable[0]);
         for binding in plan.bindings {
             let index = pending.iter().position(|(key, _)| *key == binding.pod);

@@ -23,7 +23,7 @@ use clap::Parser;
 use cluster::{Cluster, ClusterKind};
 use etcd::Etcd;
 use frames::MemberClient;
-use load::{Dataset, Outcome, RequestType, Store, run_load, fill};
+use load::{Dataset, Outcome, RequestType, Store, fill, run_load};
 
 /// The allocator of the shipped program.
 #[global_allocator]
@@ -120,7 +120,14 @@ impl Measurements {
         duration: Duration,
     ) -> Result<()> {
         let cpu_before = subject.cluster.cpu_seconds()?;
-        let outcome = run_load(&subject.connections, request_type, dataset, outstanding, duration).await?;
+        let outcome = run_load(
+            &subject.connections,
+            request_type,
+            dataset,
+            outstanding,
+            duration,
+        )
+        .await?;
         self.cpu_seconds += subject.cluster.cpu_seconds()? - cpu_before;
         self.rates.push(outcome.rate());
         self.combined.merge(outcome);
@@ -176,7 +183,8 @@ async fn measure(args: &Args) -> Result<()> {
         (RequestType::Get, args.outstanding),
     ] {
         println!("\n{request_type:?}, {outstanding} outstanding");
-        let measurements = measure_in_turns(args, &subjects, request_type, dataset, outstanding).await?;
+        let measurements =
+            measure_in_turns(args, &subjects, request_type, dataset, outstanding).await?;
         print_measurements(&subjects, &measurements);
     }
     measure_with_watches(args, &subjects, dataset).await?;
@@ -337,7 +345,8 @@ async fn measure_with_watches(args: &Args, subjects: &[Subject], dataset: Datase
             previous_count = event_count.get();
             tokio::time::sleep(SETTLE_DELAY).await;
         }
-        let expected = outcome.request_count * (watches_per_connection * subject.connections.len()) as u64;
+        let expected =
+            outcome.request_count * (watches_per_connection * subject.connections.len()) as u64;
         println!(
             "{:<14} {:>8.0}/s  p50 {:>6} µs  p99 {:>6} µs  {} of {expected} changes seen",
             subject.name,

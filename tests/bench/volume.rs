@@ -1,8 +1,8 @@
 //! Measures how long it takes to move a volume to another node. The volume is uploaded to an object store, which is a
 //! local folder here, and then downloaded again. The volume is encrypted on the way, as in a cluster with a secret.
 //!
-//! `cargo bench --bench volume -- --dir DIR` writes 1 GB of files in DIR, and removes them. Network time is not included.
-//! The figures are in `deploy/README.md`.
+//! `cargo bench --bench volume -- --dir DIR` writes 1 GB of files in DIR, and removes them. Network time is not
+//! included. The figures are in `deploy/README.md`.
 
 #![allow(
     clippy::print_stdout,
@@ -24,7 +24,7 @@ use kagero::env::entropy::Entropy;
 use kagero::env::objects::Objects;
 use kagero::env::sealed::SealedObjects;
 use kagero::env::tcp::Tcp;
-use kagero::env::tls::{Secured, ServerNames};
+use kagero::env::tls::{ServerNames, TlsNetwork};
 use kagero::env::volumes::VolumeStore;
 use kagero_trust::ClusterSecret;
 use rand::rngs::StdRng;
@@ -48,7 +48,8 @@ struct Args {
     bench: bool,
 }
 
-/// Writes three kinds of files in equal numbers: incompressible data (like pictures), text, and half-empty database pages.
+/// Writes three kinds of files in equal numbers: incompressible data (like pictures), text, and half-empty database
+/// pages.
 fn write_files(folder: &Path, bytes: usize) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(1);
     let words: Vec<String> = (0..2_000)
@@ -83,7 +84,7 @@ fn encrypted_store(folder: &Path) -> Result<SealedObjects> {
     let entropy = Entropy::from_system();
     let secret = ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes()))?;
     // `SealedObjects` gets the secret from a `Network`, so one is needed here. No connection is opened.
-    let network = Secured::new(
+    let network = TlsNetwork::new(
         Rc::new(Tcp),
         &secret,
         ServerNames::default(),

@@ -1,8 +1,8 @@
 //! Measures the API under load. First it measures reads and watches during a steady stream of changes. Then it measures
 //! lists of many pods, and the memory that the pods use.
 //!
-//! The load is an open loop: each change begins at its scheduled time, even if earlier changes have not ended. A watch's
-//! delay is the time from sending a change until the watcher has read the change.
+//! The load is an open loop: each change begins at its scheduled time, even if earlier changes have not ended. A
+//! watch's delay is the time from sending a change until the watcher has read the change.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -102,8 +102,11 @@ pub async fn measure(load: Load) -> Result<()> {
     write_statuses(&leader, load.pods).await?;
     measure_lists(load, &nodes).await?;
     let memory_after = cluster.resident_bytes_of_each()?;
-    for (index, (memory_before, memory_after)) in memory_before.iter().zip(&memory_after).enumerate() {
-        let (memory_before, memory_after) = (*memory_before as f64 / 1e6, *memory_after as f64 / 1e6);
+    for (index, (memory_before, memory_after)) in
+        memory_before.iter().zip(&memory_after).enumerate()
+    {
+        let (memory_before, memory_after) =
+            (*memory_before as f64 / 1e6, *memory_after as f64 / 1e6);
         println!(
             "memory of n{}: {memory_after:.0} MB with the pods, {memory_before:.0} MB before",
             index + 1
@@ -134,8 +137,9 @@ async fn measure_changes(
     let (writes, delays) = (Rc::new(Latencies::default()), Rc::new(Latencies::default()));
     let mut watchers = Vec::new();
     for index in 0..load.watchers {
-        let watching = measure_watch_delays(nodes[index % nodes.len()].clone(), started_at, delays.clone());
-        watchers.push(tokio::task::spawn_local(watching));
+        let api = nodes[index % nodes.len()].clone();
+        let watch = measure_watch_delays(api, started_at, delays.clone());
+        watchers.push(tokio::task::spawn_local(watch));
     }
     // Read on another thread. On this thread, reads would wait for the watchers, which parse 100,000 changes a second.
     #[expect(clippy::disallowed_methods, reason = "this is no simulation")]
@@ -185,12 +189,19 @@ async fn measure_changes(
     print_times("GET of an object", &reads);
     print_times("delay of a watch", &delays);
     let expected = writes.request_count * load.watchers as u64;
-    println!("{} of {expected} changes seen by watchers", delays.request_count);
+    println!(
+        "{} of {expected} changes seen by watchers",
+        delays.request_count
+    );
     Ok(())
 }
 
 /// Watches the ConfigMaps, and records the delay of each change. Send times are relative to `started_at`.
-async fn measure_watch_delays(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Result<()> {
+async fn measure_watch_delays(
+    api: Rc<Api>,
+    started_at: Instant,
+    delays: Rc<Latencies>,
+) -> Result<()> {
     let finder = Finder::new(SENT_PREFIX);
     let mut body = api
         .open_stream(&format!("{CONFIG_MAPS}?watch=true"))

@@ -15,8 +15,8 @@ pub const PERMANENT_OBJECTS: u64 = 5_000;
 /// Size of each permanent object in bytes.
 const PERMANENT_BYTES: usize = 2_000;
 
-/// Number of cycles until the watch history, the remembered outcomes and the allocator's pools are full. The store keeps
-/// 16,384 events and outcomes, and this number is several times larger. Any growth after the warm-up is a leak.
+/// Number of cycles until the watch history, the remembered outcomes and the allocator's pools are full. The store
+/// keeps 16,384 events and outcomes, and this number is several times larger. Any growth after the warm-up is a leak.
 pub const WARM_UP_CYCLES: u64 = 100_000;
 
 /// Number of cycles during which one view and one snapshot are held, as by a slow reader and a slow encoder.

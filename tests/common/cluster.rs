@@ -9,8 +9,8 @@ use kagero::agent::render::{ConfigError, Context, NodeInfo, container, sandbox, 
 use kagero::agent::{Assignment, Data, Exit, PodRef, ServiceLinks, TOKENS};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 use kagero::resource::cache::Decode;
-use kagero::resource::cache::reads::{Read, reads};
-use kagero::resource::node_reads::{NodeObjects, NodeReads};
+use kagero::resource::cache::reads::{ReadTarget, reads};
+use kagero::resource::node_reads::{ClusterScopedObjects, PodClusterRefs};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -87,14 +87,14 @@ impl<A: Api> Cluster<'_, A> {
         for read in reads(pod) {
             let key = read.key();
             let plural = match read {
-                Read::ConfigMap(_) => "configmaps",
-                Read::Secret(_) => "secrets",
-                Read::Tokens(_) => {
+                ReadTarget::ConfigMap(_) => "configmaps",
+                ReadTarget::Secret(_) => "secrets",
+                ReadTarget::Tokens(_) => {
                     let data = self.node_level_data(pod).await;
                     assignment.secrets.insert(TOKENS.to_owned(), data);
                     continue;
                 }
-                Read::Claim(_) => continue,
+                ReadTarget::Claim(_) => continue,
             };
             let uri = format!("/api/v1/namespaces/{}/{plural}/{}", key.namespace, key.name);
             let answer = get(&self.api, &uri).await;
@@ -102,7 +102,10 @@ impl<A: Api> Cluster<'_, A> {
                 continue;
             }
             let (by_name, data) = match read {
-                Read::ConfigMap(_) => (&mut assignment.config_maps, decode_data::<ConfigMap>(&answer)),
+                ReadTarget::ConfigMap(_) => (
+                    &mut assignment.config_maps,
+                    decode_data::<ConfigMap>(&answer),
+                ),
                 _ => (&mut assignment.secrets, decode_data::<Secret>(&answer)),
             };
             by_name.insert(key.name.clone(), data);
@@ -118,8 +121,11 @@ impl<A: Api> Cluster<'_, A> {
         };
         let bundles = list("/apis/certificates.k8s.io/v1/clustertrustbundles").await;
         let classes = list("/apis/node.k8s.io/v1/runtimeclasses").await;
-        let found = NodeReads::of(pod)
-            .map(|node_reads| NodeObjects::new(bundles, classes).find(&node_reads).0);
+        let found = PodClusterRefs::of(pod).map(|node_reads| {
+            ClusterScopedObjects::new(bundles, classes)
+                .find(&node_reads)
+                .0
+        });
         let secret = Secret {
             data: found,
             ..Secret::default()

@@ -1,4 +1,5 @@
-//! [`RuntimeDir`]: a directory for a process runtime. It kills the runtime's processes at the end, even if the test fails.
+//! [`RuntimeDir`]: a directory for a process runtime. It kills the runtime's processes at the end, even if the test
+//! fails.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -138,9 +138,9 @@ impl Node {
                     scope: self.scope(),
                     run_dir,
                     data_dir,
-                    program: Program::static_file(BUSYBOX),
+                    program: Program::statically_linked(BUSYBOX),
                     pause_args: vec!["sleep".to_owned(), "1000000".to_owned()],
-                    own_network: self.kind == RuntimeKind::Docker,
+                    use_pod_network: self.kind == RuntimeKind::Docker,
                     over_ipv6: false,
                 };
                 let runtime = DockerRuntime::connect(options).await;
@@ -201,7 +201,11 @@ impl Node {
             }
         };
         let result = tokio::time::timeout(TIMEOUT, wait).await;
-        assert!(result.is_ok(), "left on the machine: {:#?}", self.leftovers());
+        assert!(
+            result.is_ok(),
+            "left on the machine: {:#?}",
+            self.leftovers()
+        );
     }
 
     /// Lists the node's resources on the machine: processes, mounts, cgroups, network devices, firewall rules and

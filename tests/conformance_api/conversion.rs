@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::{MERGE_PATCH, assert_created};
-use crate::hooks::Hooks;
-use crate::support::client::{Api, Lines, event, get, names, patch, post, start};
+use crate::hooks::WebhookServer;
+use crate::support::client::{Api, WatchStream, event, get, names, patch, post, start};
 use crate::support::custom::DEFINITIONS;
 
 const GROUP: &str = "/apis/stable.example.com";
 
-/// The conversion webhook. `server_v1` has `hostPort: "a:1"`, and `v2` has `host: a` and `port: "1"`. The path `/broken`
-/// returns an invalid response.
+/// The conversion webhook. `v1` has `hostPort: "a:1"`, and `v2` has `host: a` and `port: "1"`. The path
+/// `/broken` returns an invalid response.
 fn convert(path: &str, review: &Value) -> Value {
     if path == "/broken" {
         return json!({});
@@ -59,9 +59,9 @@ fn crd_version(name: &str, is_storage_version: bool, fields: &[&str]) -> Value {
 }
 
 /// Defines the resource with a conversion webhook.
-async fn create_definition(api: &impl Api, hooks: &Hooks) {
+async fn create_definition(api: &impl Api, hooks: &WebhookServer) {
     let conversion = json!({"strategy": "Webhook", "webhook": {
-        "clientConfig": hooks.at("/convert"), "conversionReviewVersions": ["v1"]}});
+        "clientConfig": hooks.client_config("/convert"), "conversionReviewVersions": ["v1"]}});
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "servers.stable.example.com"},
@@ -81,9 +81,16 @@ fn server_v1(name: &str, host_port: &str) -> Value {
 /// An object that was created as `v1` can be read and patched as `v2`.
 #[actix::test]
 async fn crd_convert_read() {
-    let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
+    let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
-    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &server_v1("a", "x:80")).await);
+    assert_created(
+        &post(
+            &api,
+            &format!("{GROUP}/v1/servers"),
+            &server_v1("a", "x:80"),
+        )
+        .await,
+    );
     let as_v2 = get(&api, &format!("{GROUP}/v2/servers/a")).await.json();
     assert_eq!(
         (&as_v2["host"], &as_v2["port"]),
@@ -109,7 +116,8 @@ async fn crd_convert_read() {
 
     // Without its webhook, an object can be read only in its stored version.
     let pointer = "/spec/conversion/webhook/clientConfig";
-    let broken_patch = json!([{"op": "replace", "path": pointer, "value": hooks.at("/broken")}]);
+    let broken_patch =
+        json!([{"op": "replace", "path": pointer, "value": hooks.client_config("/broken")}]);
     let uri = format!("{DEFINITIONS}/servers.stable.example.com");
     let changed = patch(&api, &uri, "application/json-patch+json", &broken_patch).await;
     assert_eq!(changed.code, 200, "{}", changed.text());
@@ -128,9 +136,16 @@ async fn crd_convert_read() {
 /// A list returns all objects in the requested version, even if they are stored in different versions.
 #[actix::test]
 async fn crd_convert_mixed_list() {
-    let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
+    let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
-    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &server_v1("a", "x:80")).await);
+    assert_created(
+        &post(
+            &api,
+            &format!("{GROUP}/v1/servers"),
+            &server_v1("a", "x:80"),
+        )
+        .await,
+    );
     let store_as_v2 = json!([
         {"op": "replace", "path": "/spec/versions/0/storage", "value": false},
         {"op": "replace", "path": "/spec/versions/1/storage", "value": true},
@@ -138,7 +153,14 @@ async fn crd_convert_mixed_list() {
     let uri = format!("{DEFINITIONS}/servers.stable.example.com");
     let response = patch(&api, &uri, "application/json-patch+json", &store_as_v2).await;
     assert_eq!(response.code, 200, "{}", response.text());
-    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &server_v1("b", "y:81")).await);
+    assert_created(
+        &post(
+            &api,
+            &format!("{GROUP}/v1/servers"),
+            &server_v1("b", "y:81"),
+        )
+        .await,
+    );
     let calls_before = hooks.paths().len();
     let list = get(&api, &format!("{GROUP}/v2/servers")).await.json();
     let describe_item = |index: usize| {
@@ -161,7 +183,7 @@ async fn crd_convert_mixed_list() {
 /// Lists and watches can select by the `selectableFields` of each version.
 #[actix::test]
 async fn crd_selectable_fields() {
-    let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
+    let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
     let collection_uri = format!("{GROUP}/v1/servers");
     let (by_v1, by_v2) = (
@@ -170,7 +192,7 @@ async fn crd_selectable_fields() {
     );
     let mut watches = Vec::new();
     for selector_uri in [&by_v1, &by_v2] {
-        watches.push(Lines::open(&api, &format!("{selector_uri}&watch=true"), "").await);
+        watches.push(WatchStream::open(&api, &format!("{selector_uri}&watch=true")).await);
     }
     for (name, host_port) in [("a", "x:80"), ("b", "y:80")] {
         assert_created(&post(&api, &collection_uri, &server_v1(name, host_port)).await);

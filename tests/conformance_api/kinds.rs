@@ -4,7 +4,7 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use super::{MERGE_PATCH, assert_created};
-use crate::support::client::{Api, Lines, event, get, names, patch, post, send, start};
+use crate::support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
 
 const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
 const FLOW_CONTROL_API: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
@@ -39,7 +39,8 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
         object["metadata"] = json!({"name": name, "labels": {"test": "yes"}});
         object
     };
-    let mut watch = Lines::open(&api, &format!("{uri}?watch=true"), "application/json").await;
+    let mut watch =
+        WatchStream::open_with_accept(&api, &format!("{uri}?watch=true"), "application/json").await;
     for name in ["a", "b", "c"] {
         assert_created(&post(&api, uri, &object_named(name)).await);
         assert_eq!(watch.event().await, event("ADDED", name));
@@ -89,12 +90,8 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
         assert_eq!(watch.event().await, event("MODIFIED", "a"));
     }
     assert_eq!(names(&get(&api, uri).await.json()), ["a", "b", "c"]);
-    assert_eq!(
-        send(&api, TestRequest::delete().uri(&object_uri))
-            .await
-            .code,
-        200
-    );
+    let delete_one = TestRequest::delete().uri(&object_uri);
+    assert_eq!(send(&api, delete_one).await.code, 200);
     assert_eq!(watch.event().await, event("DELETED", "a"));
     get(&api, &object_uri).await.fails(404, "NotFound");
     let delete_rest = TestRequest::delete().uri(&format!("{uri}?labelSelector=test%3Dyes"));
@@ -344,7 +341,7 @@ async fn runtimeclass_missing_and_runtimeclass_deleted() {
     assert_rejected("later").await;
 }
 
-/// A CertificateSigningRequest supports all writes. Only `/approval_uri` can approve it, and only `/status` can set its
+/// A CertificateSigningRequest supports all writes. Only `/approval` can approve it, and only `/status` can set its
 /// certificate.
 #[actix::test]
 async fn csr_api() {
@@ -370,22 +367,22 @@ async fn csr_api() {
             .map(|condition| condition["type"].as_str().unwrap().to_owned())
             .collect()
     };
-    let (approval_uri, status) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
+    let (approval, status) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
     let patched = patch(
         &api,
-        &approval_uri,
+        &approval,
         MERGE_PATCH,
         &json!({"status": {"conditions": [condition("Checked")]}}),
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &approval_uri).await.json();
+    let mut stored = get(&api, &approval).await.json();
     stored["status"]["conditions"]
         .as_array_mut()
         .unwrap()
         .push(condition("Approved"));
     stored["status"]["certificate"] = json!("b25seSBhIHNpZ25lciB3cml0ZXMgaXQ=");
-    let updated = send(&api, TestRequest::put().uri(&approval_uri).set_json(&stored)).await;
+    let updated = send(&api, TestRequest::put().uri(&approval).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     let current = get(&api, &status).await.json();
     assert_eq!(condition_types(&current), ["Checked", "Approved"]);
@@ -411,7 +408,7 @@ async fn csr_api() {
     let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
     assert_eq!(condition_types(&updated.json()), ["Approved", "Updated"]);
     let clear_approval = json!({"status": {"conditions": []}});
-    patch(&api, &approval_uri, MERGE_PATCH, &clear_approval)
+    patch(&api, &approval, MERGE_PATCH, &clear_approval)
         .await
         .fails(403, "Forbidden");
     assert_all_writes_work(uri, json!({ "spec": spec }), json!({})).await;

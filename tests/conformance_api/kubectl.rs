@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::kubectl::{Kubectl, programs};
+use crate::support::kubectl::{Kubectl, kubectl_programs};
 
 /// Starts an API with a ReplicationController and its two pods, and returns a kubectl for that API. This function
 /// creates the pods itself, because no controller runs.
@@ -34,7 +34,7 @@ fn first_image(pod: &Value) -> &Value {
 /// `kubectl api-versions`, `cluster-info` and `version` print information about the server.
 #[actix::test]
 async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let versions = kubectl.run("api-versions").await.succeeds();
         assert!(versions.lines().any(|line| line == "v1"), "{versions}");
@@ -56,7 +56,7 @@ async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
 /// `kubectl describe` prints the usual fields of a pod, a ReplicationController, a Service, a node and a namespace.
 #[actix::test]
 async fn kubectl_describe() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = kubectl_with_pods(&program).await;
         kubectl.run("expose rc store --port=80").await.succeeds();
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
@@ -113,7 +113,7 @@ async fn kubectl_describe() {
 /// `kubectl diff` shows a changed image.
 #[actix::test]
 async fn kubectl_diff() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .run("create deployment web --image=i:1")
@@ -122,10 +122,10 @@ async fn kubectl_diff() {
         let mut object = kubectl.get("deploy web").await;
         object["spec"]["template"]["spec"]["containers"][0]["image"] = json!("i:2");
         let result = kubectl
-            .pipe(&["diff", "-f", "-"], &object.to_string())
+            .run_with_input(&["diff", "-f", "-"], &object.to_string())
             .await;
         for line in ["-      - image: i:1", "+      - image: i:2"] {
-            assert!(result.out.contains(line), "{result:#?}");
+            assert!(result.stdout.contains(line), "{result:#?}");
         }
     }
 }
@@ -133,7 +133,7 @@ async fn kubectl_diff() {
 /// `kubectl expose` creates a Service from a ReplicationController, and from another Service.
 #[actix::test]
 async fn kubectl_expose() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = kubectl_with_pods(&program).await;
         for command in [
             "expose rc store --name=one --port=1234 --target-port=6379",
@@ -153,7 +153,7 @@ async fn kubectl_expose() {
 /// `kubectl label` adds and removes a label, and `kubectl patch` adds an annotation.
 #[actix::test]
 async fn kubectl_label_and_kubectl_patch() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = kubectl_with_pods(&program).await;
         kubectl
             .run("label pods store-a mark=yes")
@@ -172,7 +172,9 @@ async fn kubectl_label_and_kubectl_patch() {
         assert_eq!(pods.lines().count(), 2);
         for pod in pods.lines() {
             let patch = r#"{"metadata":{"annotations":{"x":"y"}}}"#;
-            let patched = kubectl.pipe(&["patch", pod, "-p", patch], "").await;
+            let patched = kubectl
+                .run_with_input(&["patch", pod, "-p", patch], "")
+                .await;
             patched.prints("patched");
             assert_eq!(kubectl.get(pod).await["metadata"]["annotations"]["x"], "y");
         }
@@ -183,7 +185,7 @@ async fn kubectl_label_and_kubectl_patch() {
 /// it.
 #[actix::test]
 async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let run = "run one --restart=Never --image=i:1";
         kubectl.run(run).await.prints("pod/one created");
@@ -196,12 +198,12 @@ async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
 
         let image_patch = r#"{"spec":{"containers":[{"name":"one","image":"i:2"}]}}"#;
         let dry_run = ["patch", "pod", "one", "--dry-run=server", "-p", image_patch];
-        kubectl.pipe(&dry_run, "").await.prints("patched");
+        kubectl.run_with_input(&dry_run, "").await.prints("patched");
         assert_eq!(first_image(&kubectl.get("pod one").await), "i:1");
 
         pod["spec"]["containers"][0]["image"] = json!("i:2");
         let replaced = kubectl
-            .pipe(&["replace", "-f", "-"], &pod.to_string())
+            .run_with_input(&["replace", "-f", "-"], &pod.to_string())
             .await;
         replaced.prints("replaced");
         assert_eq!(first_image(&kubectl.get("pod one").await), "i:2");
@@ -224,7 +226,7 @@ async fn request_versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin)
     reason = "tests are outside of the simulation"
 )]
 async fn kubectl_proxy_port_0_and_kubectl_proxy_socket() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let mut proxy = kubectl.start("proxy --port=0");
         let line = proxy.await_line("Starting to serve on").await;

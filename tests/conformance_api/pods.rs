@@ -3,7 +3,7 @@
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
-use crate::support::client::{Api, Lines, get, names, patch, post, send, start};
+use crate::support::client::{Api, WatchStream, get, names, patch, post, send, start};
 use crate::{MERGE_PATCH, PODS, assert_created};
 
 const POD: &str = "/api/v1/namespaces/default/pods/p";
@@ -84,7 +84,7 @@ async fn sysctl_invalid() {
 async fn pod_create_delete_watch() {
     let (_backend, api) = start().await;
     let selector_uri = format!("{PODS}?labelSelector=a%3D1");
-    let mut watch = Lines::open(&api, &format!("{selector_uri}&watch=1"), "").await;
+    let mut watch = WatchStream::open(&api, &format!("{selector_uri}&watch=1")).await;
     assert_created(&post(&api, PODS, &pod(json!({}))).await);
     assert_eq!(names(&get(&api, &selector_uri).await.json()), ["p"]);
     assert_eq!(watch.event().await.0, "ADDED");
@@ -111,7 +111,7 @@ async fn pod_create_delete_watch() {
 #[actix::test]
 async fn pod_lifecycle_status_and_pod_status_patch() {
     let (_backend, api) = start().await;
-    let mut watch = Lines::open(&api, &format!("{PODS}?watch=1"), "").await;
+    let mut watch = WatchStream::open(&api, &format!("{PODS}?watch=1")).await;
     assert_created(&post(&api, PODS, &pod(json!({}))).await);
     bind(&api).await;
     let spec_patch = json!({"metadata": {"labels": {"b": "2"}}, "spec": {"containers": [{"name": "c", "image": "i:2"}]}});
@@ -119,7 +119,10 @@ async fn pod_lifecycle_status_and_pod_status_patch() {
     assert_eq!(patch(&api, POD, strategic, &spec_patch).await.code, 200);
     let status_uri = format!("{POD}/status");
     let message = json!({"status": {"message": "patched"}});
-    assert_eq!(patch(&api, &status_uri, MERGE_PATCH, &message).await.code, 200);
+    assert_eq!(
+        patch(&api, &status_uri, MERGE_PATCH, &message).await.code,
+        200
+    );
     let mut stored = get(&api, POD).await.json();
     assert_eq!(stored["status"]["message"], "patched");
     assert_eq!(stored["spec"]["containers"][0]["image"], "i:2");

@@ -29,7 +29,14 @@ fn deployment(name: &str, replicas: u32) -> Value {
 async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
     spec["matchConstraints"] = deployment_rules();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});
-    assert_created(&post(api, &format!("{ADMISSION_API}/{kind_prefix}policies"), &policy).await);
+    assert_created(
+        &post(
+            api,
+            &format!("{ADMISSION_API}/{kind_prefix}policies"),
+            &policy,
+        )
+        .await,
+    );
     let labels = json!({"metadata": {"labels": {"bound": "yes"}}});
     let labelled = patch(api, "/api/v1/namespaces/default", MERGE_PATCH, &labels).await;
     assert_eq!(labelled.code, 200);
@@ -55,7 +62,7 @@ async fn assert_discovered(plural: &str) {
     assert!(resources.contains(&format!("{plural:?}")), "{resources}");
 }
 
-/// Validating policies support all verbs, and have a `/status_uri`.
+/// Validating policies support all verbs, and have a `/status`.
 #[actix::test]
 async fn vap_policy_api() {
     assert_discovered("validatingadmissionpolicies").await;
@@ -76,7 +83,9 @@ async fn vap_policy_api() {
     let status_uri = format!("{uri}/p/status");
     let status_patch = json!({"status": {"observedGeneration": 1}});
     assert_eq!(
-        patch(&api, &status_uri, MERGE_PATCH, &status_patch).await.json()["status"],
+        patch(&api, &status_uri, MERGE_PATCH, &status_patch)
+            .await
+            .json()["status"],
         status_patch["status"]
     );
     assert_eq!(

@@ -1,14 +1,16 @@
 //! Kubernetes' conformance tests of admission webhooks.
 //!
 //! The webhook server is in `support/hooks.rs`. The path of a webhook decides what it does. For example, `/` denies
-//! objects that are marked with `webhook-disallow`, `/never` denies everything, and `/stage-1` adds a key to a ConfigMap.
+//! objects that are marked with `webhook-disallow`, `/never` denies everything, and `/stage-1` adds a key to a
+//! ConfigMap.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use super::{CONFIG_MAPS, MERGE_PATCH, PODS, assert_created};
 use crate::hooks::{
-    MUTATING, VALIDATING, allowed_map, config_map_hook, configure, denied_map, hook, hooks,
+    MUTATING, VALIDATING, allowed_map, config_map_hook, denied_map, hook, register_hooks,
+    start_webhook_server,
 };
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
@@ -43,13 +45,13 @@ async fn webhook_discovery() {
 /// A webhook can deny pods and ConfigMaps, except in an exempt namespace. A webhook that hangs makes the request fail.
 #[actix::test]
 async fn webhook_deny_pod_configmap() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut pod_hook = hook(hooks.at("/"), json!(["CREATE"]), "", "pods");
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    let mut pod_hook = hook(hooks.client_config("/"), json!(["CREATE"]), "", "pods");
     pod_hook["name"] = json!("pods.example.com");
-    let mut config_map_hook = config_map_hook(hooks.at("/"));
+    let mut config_map_hook = config_map_hook(hooks.client_config("/"));
     let exempt = json!({"matchExpressions": [{"key": "exempt", "operator": "DoesNotExist"}]});
     config_map_hook["namespaceSelector"] = exempt;
-    configure(&api, VALIDATING, "deny", json!([pod_hook, config_map_hook])).await;
+    register_hooks(&api, VALIDATING, "deny", json!([pod_hook, config_map_hook])).await;
 
     let container = json!([{"name": "c", "image": "i"}]);
     let labels = json!({"webhook-e2e-test": "webhook-disallow"});
@@ -72,9 +74,14 @@ async fn webhook_deny_pod_configmap() {
     let put = send(&api, TestRequest::put().uri(&uri).set_json(&disallowed)).await;
     assert_eq!(put.code, 403);
     assert_eq!(
-        patch(&api, &uri, MERGE_PATCH, &json!({"data": disallowed["data"]}))
-            .await
-            .code,
+        patch(
+            &api,
+            &uri,
+            MERGE_PATCH,
+            &json!({"data": disallowed["data"]})
+        )
+        .await
+        .code,
         403
     );
     assert_eq!(
@@ -87,9 +94,9 @@ async fn webhook_deny_pod_configmap() {
     assert_created(&post(&api, "/api/v1/namespaces/free/configmaps", &disallowed).await);
 
     let mut hanging_hook = pod_hook.clone();
-    hanging_hook["clientConfig"] = hooks.at("/hang");
+    hanging_hook["clientConfig"] = hooks.client_config("/hang");
     hanging_hook["timeoutSeconds"] = json!(1);
-    configure(&api, VALIDATING, "hung", json!([hanging_hook])).await;
+    register_hooks(&api, VALIDATING, "hung", json!([hanging_hook])).await;
     pod["metadata"]["name"] = json!("q");
     let response = post(&api, PODS, &pod).await;
     assert_eq!(response.code, 500);
@@ -103,7 +110,7 @@ async fn webhook_deny_pod_configmap() {
 /// A webhook can deny `attach` without affecting `exec`.
 #[actix::test]
 async fn webhook_deny_attach() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
     assert_created(
         &post(
@@ -113,8 +120,13 @@ async fn webhook_deny_attach() {
         )
         .await,
     );
-    let attach_hook = hook(hooks.at("/never"), json!(["CONNECT"]), "", "pods/attach");
-    configure(&api, VALIDATING, "deny", json!([attach_hook])).await;
+    let attach_hook = hook(
+        hooks.client_config("/never"),
+        json!(["CONNECT"]),
+        "",
+        "pods/attach",
+    );
+    register_hooks(&api, VALIDATING, "deny", json!([attach_hook])).await;
     let connect = async |subresource: &str| {
         let request = TestRequest::get().uri(&format!("{PODS}/p/{subresource}"));
         let request = request
@@ -145,15 +157,15 @@ async fn webhook_deny_attach() {
 /// A webhook can deny a CustomResourceDefinition.
 #[actix::test]
 async fn webhook_deny_crd() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let group = "apiextensions.k8s.io";
     let crd_hook = hook(
-        hooks.at("/"),
+        hooks.client_config("/"),
         json!(["CREATE"]),
         group,
         "customresourcedefinitions",
     );
-    configure(&api, VALIDATING, "deny", json!([crd_hook])).await;
+    register_hooks(&api, VALIDATING, "deny", json!([crd_hook])).await;
     let mut denied_definition = definition(&schema());
     denied_definition["metadata"]["labels"] = json!({"webhook-e2e-test": "webhook-disallow"});
     assert_eq!(post(&api, DEFINITIONS, &denied_definition).await.code, 403);
@@ -164,16 +176,24 @@ async fn webhook_deny_crd() {
 /// A webhook can deny the creation, the update and the deletion of a custom resource.
 #[actix::test]
 async fn webhook_deny_custom_resource() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
     let operations = json!(["CREATE", "UPDATE", "DELETE"]);
-    let cron_tab_hook = hook(hooks.at("/"), operations, "stable.example.com", "crontabs");
+    let cron_tab_hook = hook(
+        hooks.client_config("/"),
+        operations,
+        "stable.example.com",
+        "crontabs",
+    );
     let add_deny_label = json!({"metadata": {"labels": {"webhook-e2e-test": "webhook-disallow"}}});
     let mut object = cron_tab("a", &json!({}));
     assert_created(&post(&api, CRON_TABS, &object).await);
     let uri = format!("{CRON_TABS}/a");
-    assert_eq!(patch(&api, &uri, MERGE_PATCH, &add_deny_label).await.code, 200);
-    configure(&api, VALIDATING, "deny", json!([cron_tab_hook])).await;
+    assert_eq!(
+        patch(&api, &uri, MERGE_PATCH, &add_deny_label).await.code,
+        200
+    );
+    register_hooks(&api, VALIDATING, "deny", json!([cron_tab_hook])).await;
     assert_eq!(delete(&api, &uri).await.code, 403);
     assert_eq!(delete(&api, CRON_TABS).await.code, 403);
     let scale_patch = json!({"spec": {"replicas": 2}});
@@ -181,17 +201,20 @@ async fn webhook_deny_custom_resource() {
     object["metadata"] = json!({"name": "b", "labels": add_deny_label["metadata"]["labels"]});
     assert_eq!(post(&api, CRON_TABS, &object).await.code, 403);
     let remove_labels = json!({"metadata": {"labels": null}});
-    assert_eq!(patch(&api, &uri, MERGE_PATCH, &remove_labels).await.code, 200);
+    assert_eq!(
+        patch(&api, &uri, MERGE_PATCH, &remove_labels).await.code,
+        200
+    );
     assert_eq!(delete(&api, &uri).await.code, 200);
 }
 
 /// Requests fail if their webhook cannot be called. Here the webhook's certificate is not trusted.
 #[actix::test]
 async fn webhook_fail_closed() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut config = hooks.at("/");
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    let mut config = hooks.client_config("/");
     config.as_object_mut().unwrap().remove("caBundle");
-    configure(&api, VALIDATING, "closed", json!([config_map_hook(config)])).await;
+    register_hooks(&api, VALIDATING, "closed", json!([config_map_hook(config)])).await;
     for name in ["a", "b"] {
         let response = post(&api, CONFIG_MAPS, &allowed_map(name)).await;
         let response = response.fails(500, "InternalError")["message"].to_string();
@@ -206,17 +229,17 @@ async fn webhook_fail_closed() {
 /// A mutating webhook with `reinvocationPolicy: IfNeeded` is called again after another webhook changes the object.
 #[actix::test]
 async fn webhook_mutation_order() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     // Configurations are ordered by name, so the stage 2 webhook (in `a`) is called first. The stage 1 webhook (in `b`)
     // then changes the object, so the stage 2 webhook is called again.
-    let mut stage_2_hook = config_map_hook(hooks.at("/stage-2"));
+    let mut stage_2_hook = config_map_hook(hooks.client_config("/stage-2"));
     stage_2_hook["reinvocationPolicy"] = json!("IfNeeded");
-    configure(&api, MUTATING, "a", json!([stage_2_hook])).await;
-    configure(
+    register_hooks(&api, MUTATING, "a", json!([stage_2_hook])).await;
+    register_hooks(
         &api,
         MUTATING,
         "b",
-        json!([config_map_hook(hooks.at("/stage-1"))]),
+        json!([config_map_hook(hooks.client_config("/stage-1"))]),
     )
     .await;
     let created = post(&api, CONFIG_MAPS, &allowed_map("m")).await.json();
@@ -229,9 +252,14 @@ async fn webhook_mutation_order() {
 /// A container that a webhook adds gets the default values too.
 #[actix::test]
 async fn webhook_mutate_then_default() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
-    let pod_hook = hook(hooks.at("/add-init"), json!(["CREATE"]), "", "pods");
-    configure(&api, MUTATING, "a", json!([pod_hook])).await;
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    let pod_hook = hook(
+        hooks.client_config("/add-init"),
+        json!(["CREATE"]),
+        "",
+        "pods",
+    );
+    register_hooks(&api, MUTATING, "a", json!([pod_hook])).await;
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
     let pod = post(
         &api,
@@ -248,15 +276,15 @@ async fn webhook_mutate_then_default() {
 /// A webhook can add fields to a custom resource. Added fields that are not in the schema are pruned.
 #[actix::test]
 async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
     let cron_tab_hook = hook(
-        hooks.at("/add-fields"),
+        hooks.client_config("/add-fields"),
         json!(["CREATE"]),
         "stable.example.com",
         "crontabs",
     );
-    configure(&api, MUTATING, "a", json!([cron_tab_hook])).await;
+    register_hooks(&api, MUTATING, "a", json!([cron_tab_hook])).await;
     let created = post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     let spec = &created.json()["spec"];
     assert_eq!((created.code, &spec["image"]), (201, &json!("added")));
@@ -266,7 +294,7 @@ async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
 /// A webhook still mutates a custom resource after the resource's storage version has changed.
 #[actix::test]
 async fn webhook_mutate_storage_switch() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut crd = definition(&schema());
     let mut v2 = crd["spec"]["versions"][0].clone();
     (v2["name"], v2["storage"]) = (json!("v2"), json!(false));
@@ -274,13 +302,13 @@ async fn webhook_mutate_storage_switch() {
     assert_created(&post(&api, DEFINITIONS, &crd).await);
     // The webhook's rule names only v1, but it must be called for every version.
     let mut cron_tab_hook = hook(
-        hooks.at("/add-fields"),
+        hooks.client_config("/add-fields"),
         json!(["UPDATE"]),
         "stable.example.com",
         "crontabs",
     );
     cron_tab_hook["rules"][0]["apiVersions"] = json!(["v1"]);
-    configure(&api, MUTATING, "a", json!([cron_tab_hook])).await;
+    register_hooks(&api, MUTATING, "a", json!([cron_tab_hook])).await;
     assert_created(&post(&api, CRON_TABS, &cron_tab("a", &json!({"color": "red"}))).await);
     let store_as_v2 = json!([
         {"op": "replace", "path": "/spec/versions/0/storage", "value": false},
@@ -303,11 +331,11 @@ async fn webhook_mutate_storage_switch() {
 /// A webhook is not called for an object that fails its `matchConditions`.
 #[actix::test]
 async fn webhook_skip_by_condition() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut config_map_hook = config_map_hook(hooks.at("/stage-1"));
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    let mut config_map_hook = config_map_hook(hooks.client_config("/stage-1"));
     config_map_hook["matchConditions"] =
         json!([{"name": "not-me", "expression": "object.metadata.name != 'skip-me'"}]);
-    configure(&api, MUTATING, "a", json!([config_map_hook])).await;
+    register_hooks(&api, MUTATING, "a", json!([config_map_hook])).await;
     for (name, is_changed) in [("skip-me", false), ("other", true)] {
         let created = post(&api, CONFIG_MAPS, &allowed_map(name)).await.json();
         assert_eq!(
@@ -321,9 +349,9 @@ async fn webhook_skip_by_condition() {
 /// A configuration is refused if one of its `matchConditions` is invalid CEL.
 #[actix::test]
 async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for uri in [MUTATING, VALIDATING] {
-        let mut config_map_hook = config_map_hook(hooks.at("/"));
+        let mut config_map_hook = config_map_hook(hooks.client_config("/"));
         config_map_hook["matchConditions"] =
             json!([{"name": "bad", "expression": "... [] bad expression"}]);
         let invalid_config = json!({"metadata": {"name": "a"}, "webhooks": [config_map_hook]});
@@ -341,13 +369,13 @@ async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
 /// The `matchConditions` of a webhook are stored, and can be updated.
 #[actix::test]
 async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_stored() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for uri in [MUTATING, VALIDATING] {
         let conditions =
             |name: &str| json!([{"name": name, "expression": "request.operation == 'CREATE'"}]);
-        let mut config_map_hook = config_map_hook(hooks.at("/"));
+        let mut config_map_hook = config_map_hook(hooks.client_config("/"));
         config_map_hook["matchConditions"] = conditions("first");
-        configure(&api, uri, "a", json!([config_map_hook])).await;
+        register_hooks(&api, uri, "a", json!([config_map_hook])).await;
         let config_uri = format!("{uri}/a");
         let mut stored = get(&api, &config_uri).await.json();
         assert_eq!(
@@ -368,22 +396,25 @@ async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_st
 /// Configurations can be listed and deleted by label. After the deletion, their webhooks have no effect.
 #[actix::test]
 async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let with_selector = |uri: &str| format!("{uri}?labelSelector=test%3Dyes");
     for (uri, path, object) in [
         (MUTATING, "/stage-1", allowed_map("m")),
         (VALIDATING, "/", denied_map("m")),
     ] {
         for number in 0..10 {
-            configure(
+            register_hooks(
                 &api,
                 uri,
                 &format!("c{number}"),
-                json!([config_map_hook(hooks.at(path))]),
+                json!([config_map_hook(hooks.client_config(path))]),
             )
             .await;
         }
-        assert_eq!(names(&get(&api, &with_selector(uri)).await.json()).len(), 10);
+        assert_eq!(
+            names(&get(&api, &with_selector(uri)).await.json()).len(),
+            10
+        );
         let response = post(&api, CONFIG_MAPS, &object).await;
         let is_changed = response.json()["data"]["mutation-stage-1"] == "yes";
         assert!(response.code == 403 || is_changed, "{}", response.text());
@@ -399,12 +430,18 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
 /// An update or a patch of a webhook's rules takes effect at once.
 #[actix::test]
 async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for (uri, path, object) in [
         (MUTATING, "/stage-1", allowed_map("m")),
         (VALIDATING, "/", denied_map("m")),
     ] {
-        let configured = configure(&api, uri, "a", json!([config_map_hook(hooks.at(path))])).await;
+        let configured = register_hooks(
+            &api,
+            uri,
+            "a",
+            json!([config_map_hook(hooks.client_config(path))]),
+        )
+        .await;
         let config_uri = format!("{uri}/a");
         let mut update_only = configured.json();
         update_only["webhooks"][0]["rules"][0]["operations"] = json!(["UPDATE"]);
@@ -438,24 +475,26 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
 /// A webhook that exceeds its timeout makes the request fail, unless its `failurePolicy` is `Ignore`.
 #[actix::test]
 async fn webhook_timeout_policy() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut slow_hooks = Vec::new();
     for (name, seconds, policy) in [
         ("fail", 1, "Fail"),
         ("ignore", 1, "Ignore"),
         ("wait", 10, "Fail"),
     ] {
-        let mut slow = config_map_hook(hooks.at("/slow"));
+        let mut slow = config_map_hook(hooks.client_config("/slow"));
         slow["name"] = json!(format!("{name}.example.com"));
         slow["timeoutSeconds"] = json!(seconds);
         slow["failurePolicy"] = json!(policy);
         slow["objectSelector"] = json!({"matchLabels": {"for": name}});
         slow_hooks.push(slow);
     }
-    configure(&api, VALIDATING, "slow", slow_hooks.into()).await;
+    register_hooks(&api, VALIDATING, "slow", slow_hooks.into()).await;
     let write = async |name: &str| {
         let metadata = json!({"name": name, "labels": {"for": name}});
-        post(&api, CONFIG_MAPS, &json!({"metadata": metadata})).await.code
+        post(&api, CONFIG_MAPS, &json!({"metadata": metadata}))
+            .await
+            .code
     };
     let codes = futures::join!(write("fail"), write("ignore"), write("wait"));
     assert_eq!(codes, (500, 201, 201));
@@ -464,22 +503,25 @@ async fn webhook_timeout_policy() {
 /// Webhooks are not called for webhook configurations, so a webhook can neither change them nor prevent their deletion.
 #[actix::test]
 async fn webhook_cannot_touch_itself() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let catch_all_hook = || {
         hook(
-            hooks.at("/never"),
+            hooks.client_config("/never"),
             json!(["*"]),
             "admissionregistration.k8s.io",
             "*",
         )
     };
-    configure(&api, MUTATING, "m", json!([catch_all_hook()])).await;
-    configure(&api, VALIDATING, "v", json!([catch_all_hook()])).await;
-    let sent_hook = config_map_hook(hooks.at("/"));
-    let later = configure(&api, VALIDATING, "later", json!([sent_hook]))
+    register_hooks(&api, MUTATING, "m", json!([catch_all_hook()])).await;
+    register_hooks(&api, VALIDATING, "v", json!([catch_all_hook()])).await;
+    let sent_hook = config_map_hook(hooks.client_config("/"));
+    let later = register_hooks(&api, VALIDATING, "later", json!([sent_hook]))
         .await
         .json();
-    assert_eq!(later["webhooks"][0]["clientConfig"], sent_hook["clientConfig"]);
+    assert_eq!(
+        later["webhooks"][0]["clientConfig"],
+        sent_hook["clientConfig"]
+    );
     for (uri, name) in [(VALIDATING, "later"), (MUTATING, "m"), (VALIDATING, "v")] {
         assert_eq!(delete(&api, &format!("{uri}/{name}")).await.code, 200);
     }

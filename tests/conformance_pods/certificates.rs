@@ -47,17 +47,20 @@ struct RequestKey(Vec<u8>, &'static SignatureAlgorithm);
 impl RequestKey {
     /// Extracts the key, which is the first DER bit string in the request. The key's length tells its algorithm.
     fn of(pkcs10_request: &[u8]) -> Self {
-        let found = pkcs10_request.windows(3).enumerate().find_map(|(at, head)| {
-            let algorithm = match head {
-                // The header of a bit string: the tag 3, the length, and the number of unused bits.
-                [3, 33, 0] => &rcgen::PKCS_ED25519,
-                [3, 66, 0] => &rcgen::PKCS_ECDSA_P256_SHA256,
-                [3, 98, 0] => &rcgen::PKCS_ECDSA_P384_SHA384,
-                _ => return None,
-            };
-            let key = &pkcs10_request[at + 3..][..usize::from(head[1]) - 1];
-            Some(Self(key.to_vec(), algorithm))
-        });
+        let found = pkcs10_request
+            .windows(3)
+            .enumerate()
+            .find_map(|(at, head)| {
+                let algorithm = match head {
+                    // The header of a bit string: the tag 3, the length, and the number of unused bits.
+                    [3, 33, 0] => &rcgen::PKCS_ED25519,
+                    [3, 66, 0] => &rcgen::PKCS_ECDSA_P256_SHA256,
+                    [3, 98, 0] => &rcgen::PKCS_ECDSA_P384_SHA384,
+                    _ => return None,
+                };
+                let key = &pkcs10_request[at + 3..][..usize::from(head[1]) - 1];
+                Some(Self(key.to_vec(), algorithm))
+            });
         found.unwrap()
     }
 }
@@ -99,7 +102,8 @@ impl Signer {
     /// Issues the certificate for a PodCertificateRequest. Returns the request with its new status.
     async fn sign(&self, api: &impl Api, request: &Value) -> Value {
         let spec = &request["spec"];
-        let pkcs10_request: ByteString = serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
+        let pkcs10_request: ByteString =
+            serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
         let pod = spec["podName"].as_str().unwrap();
         let path = spec["unverifiedUserAnnotations"][PATH_ANNOTATION]
             .as_str()
@@ -219,9 +223,12 @@ async fn run_pod_and_read_files<A: Api>(
     let pkcs10_request = renewal.begin_request(0, &Entropy::from_system()).unwrap();
     let stored = get(&cluster.api, &format!("{PODS}/{name}")).await.json();
     let object_named = |name: &str| json!({"metadata": {"name": name, "uid": "1"}});
-    let request = renewal
-        .source()
-        .request(&stored, &object_named("default"), &object_named("n1"), &pkcs10_request);
+    let request = renewal.source().request(
+        &stored,
+        &object_named("default"),
+        &object_named("n1"),
+        &pkcs10_request,
+    );
     let created = post(&cluster.api, REQUESTS, &request).await;
     assert_created(&created);
     let signed_request = signer.sign(&cluster.api, &created.json()).await;
@@ -324,7 +331,9 @@ async fn assert_limit(limit: u64, beyond_limit: u64, comparison: &str) {
         volume["name"] = json!("v");
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}})
     };
-    let refused = post(&api, PODS, &pod(beyond_limit)).await.fails(422, "Invalid");
+    let refused = post(&api, PODS, &pod(beyond_limit))
+        .await
+        .fails(422, "Invalid");
     let expected = format!(
         "spec.volumes[0].projected.sources[0].podCertificate.maxExpirationSeconds: Invalid value: {beyond_limit}: \
          if provided, maxExpirationSeconds must be {comparison} {limit}"

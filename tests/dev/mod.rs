@@ -72,7 +72,7 @@ pub fn client(address: &str) -> Client {
     let Some(kubeconfig) = kubeconfig else {
         return Client::new(Rc::new(Tcp), address);
     };
-    let access = Access::of_kubeconfig(&kubeconfig).unwrap();
+    let access = Access::from_kubeconfig(&kubeconfig).unwrap();
     let address = address.to_owned();
     Access { address, ..access }.client().unwrap()
 }
@@ -128,7 +128,11 @@ impl Dev {
         };
         until("dev is ready", FORMATION_TIMEOUT, || {
             let exit_status = dev.child.as_mut().unwrap().try_wait().unwrap();
-            assert!(exit_status.is_none(), "dev ended:\n{}", dev.output("stderr"));
+            assert!(
+                exit_status.is_none(),
+                "dev ended:\n{}",
+                dev.output("stderr")
+            );
             let is_ready = dev.output("stdout").contains("export KUBECONFIG=");
             is_ready.then_some(()).ok_or_else(|| dev.output("stderr"))
         });

@@ -6,7 +6,8 @@ use serde_json::json;
 use crate::dev::{STEP_TIMEOUT, signal, until};
 use crate::network_lab::{Lab, Setup};
 use crate::{
-    addresses, await_all_pods_answer, await_event, await_only_responders, check_event, with_port_80, service, cluster_with_services,
+    addresses, await_all_pods_answer, await_event, await_only_responders, check_event,
+    cluster_with_services, service, with_port_80,
 };
 
 #[test]
@@ -21,7 +22,10 @@ fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {
         let log = until("the node exits", STEP_TIMEOUT, || {
             lab.failure(1).ok_or_else(String::new)
         });
-        assert!(log.contains(&format!("{range_in_message} overlaps {route}")), "{log}");
+        assert!(
+            log.contains(&format!("{range_in_message} overlaps {route}")),
+            "{log}"
+        );
         lab.on("n1", &format!("ip route del {route}"));
     }
     assert_eq!(lab.on("n1", "nft list tables"), "");
@@ -122,6 +126,6 @@ fn a_machine_dies_while_connections_are_open(lab: &Lab) {
     });
     await_event(lab, "n3", "NotReady");
     await_only_responders(lab, "pod-1", "web", &["pod-1", "pod-2"]);
-    let refused = lab.ask_from("pod-1", "only-3").unwrap_err();
+    let refused = lab.http_get_from("pod-1", "only-3").unwrap_err();
     assert!(refused.contains("Couldn't connect"), "{refused}");
 }

@@ -5,18 +5,18 @@ use serde_json::{Value, json};
 
 use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::Family::{V4, V6};
-use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
+use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
 use crate::pods::serviceaccount_files_mounted;
 use crate::{
-    NODES, addresses, await_all_pods_answer, all_pod_names, await_event, cluster, cluster_on,
-    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, with_port_80, ingress, ips, node_port,
-    pods_reach_each_other, dns_records, service, traffic,
+    NODES, addresses, all_pod_names, await_all_pods_answer, await_event, cluster, cluster_on,
+    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, dns_records, ingress, ips, node_port,
+    pods_reach_each_other, service, traffic, with_port_80,
 };
 
 #[test]
 fn a_cluster_works_with_ipv4_alone() {
     run_all_checks(Setup {
-        docker: Some(3),
+        docker_machine: Some(3),
         ..Setup::IPV4
     });
 }
@@ -24,18 +24,18 @@ fn a_cluster_works_with_ipv4_alone() {
 #[test]
 fn a_cluster_works_with_ipv6_alone() {
     run_all_checks(Setup {
-        machines: &[V6],
-        pods: &[V6],
-        docker: Some(3),
+        machine_families: &[V6],
+        pod_families: &[V6],
+        docker_machine: Some(3),
     });
 }
 
 #[test]
 fn a_cluster_works_with_both_families() {
     run_all_checks(Setup {
-        machines: &[V4, V6],
-        pods: &[V4, V6],
-        docker: Some(3),
+        machine_families: &[V4, V6],
+        pod_families: &[V4, V6],
+        docker_machine: Some(3),
     });
 }
 
@@ -43,13 +43,13 @@ fn a_cluster_works_with_both_families() {
 #[test]
 fn nodes_and_pods_may_use_different_address_families() {
     let lab = cluster(Setup {
-        pods: &[V6],
+        pod_families: &[V6],
         ..Setup::IPV4
     });
     let remote_pod = with_port_80(&addresses(&lab, "pod-3")[0]);
     assert_eq!(
         until("pod-3 answers", STEP_TIMEOUT, || lab
-            .ask_from("pod-1", &remote_pod)),
+            .http_get_from("pod-1", &remote_pod)),
         "pod-3"
     );
     pods_reach_the_api(&lab);
@@ -107,12 +107,16 @@ fn services_answer_and_resolve_in_dns(lab: &Lab) {
         service("balanced", spec(json!({"type": "LoadBalancer"}), 8080)),
     ]);
     let service_ips = cluster_ips(lab);
-    assert_eq!(service_ips.len(), lab.setup.pods.len(), "{service_ips:?}");
-    for (address, family) in service_ips.iter().zip(lab.setup.pods) {
+    assert_eq!(
+        service_ips.len(),
+        lab.setup.pod_families.len(),
+        "{service_ips:?}"
+    );
+    for (address, family) in service_ips.iter().zip(lab.setup.pod_families) {
         for from in ["pod-3", "host"] {
             await_all_pods_answer(lab, from, &with_port_80(address));
         }
-        let udp_reply = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
+        let udp_reply = lab.run_in("pod-1", &udp_request_command(address)).unwrap();
         assert!(all_pod_names().contains(udp_reply.trim()), "{udp_reply}");
         let printed = dns_records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
         assert!(printed.contains(address), "{printed}");
@@ -134,7 +138,7 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
         "metadata": {"name": "web"}, "spec": {"defaultBackend": backend}}),
     ]);
-    let families = lab.setup.pods;
+    let families = lab.setup.pod_families;
     let node_addresses = families
         .iter()
         .flat_map(|family| (1..=NODES).map(|number| family.at(number, 0)));
@@ -167,7 +171,7 @@ fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
     lab.on("n2", &format!("perl -MIO::Socket::IP -e '{program}'"));
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
     lab.apply(&[service("rival", spec)]);
-    let taken_address = lab.setup.pods[0].at(2, 8082);
+    let taken_address = lab.setup.pod_families[0].at(2, 8082);
     await_event(
         lab,
         "n2",
@@ -193,9 +197,9 @@ fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
         &json!({}),
         &json!({"containers": [container]}),
     );
-    for family in lab.setup.pods {
+    for family in lab.setup.pod_families {
         // The route to this address goes through the router.
-        let answer = lab.ask_from("pod-1", &family.at(3, 8081).to_string());
+        let answer = lab.http_get_from("pod-1", &family.at(3, 8081).to_string());
         assert_eq!(answer.unwrap(), "published");
     }
 }
@@ -207,7 +211,7 @@ fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
     for address in addresses(lab, "pod-3") {
         await_dropped(lab, "pod-2", &with_port_80(&address));
         let answer = until("pod-1 is let in", STEP_TIMEOUT, || {
-            lab.ask_from("pod-1", &with_port_80(&address))
+            lab.http_get_from("pod-1", &with_port_80(&address))
         });
         assert_eq!(answer, "pod-3");
     }
@@ -233,7 +237,10 @@ fn a_policy_allows_egress_only_to_its_range_and_ports(lab: &Lab) {
             "pod-1",
             &format!("{}82", with_port_80(allowed).strip_suffix("80").unwrap()),
         );
-        assert_eq!(lab.ask_from("pod-1", &with_port_80(allowed)).unwrap(), "pod-2");
+        assert_eq!(
+            lab.http_get_from("pod-1", &with_port_80(allowed)).unwrap(),
+            "pod-2"
+        );
     }
     lab.kubectl(1, "delete networkpolicy one").unwrap();
 }
@@ -263,7 +270,7 @@ fn a_service_without_endpoints_refuses_connections(lab: &Lab) {
     for address in cluster_ips(lab) {
         for from in ["pod-1", "host"] {
             until("the connection is refused", STEP_TIMEOUT, || {
-                match lab.ask_from(from, &with_port_80(&address)) {
+                match lab.http_get_from(from, &with_port_80(&address)) {
                     Err(error) if error.contains("Couldn't connect") => Ok(()),
                     other => Err(format!("{other:?}")),
                 }

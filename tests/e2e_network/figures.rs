@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::dev::{FORMATION_TIMEOUT, block_on, until};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup};
-use crate::{NODES, PODS, await_all_pods_answer, cluster_on, with_port_80, service};
+use crate::{NODES, PODS, await_all_pods_answer, cluster_on, service, with_port_80};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const CHANGES: u32 = 200;
@@ -36,7 +36,8 @@ fn enter_namespace(lab: &Lab, machine: &str) {
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
 }
 
-/// Points the Service `measured_service` at `pod-1` if `number` is even, otherwise at `pod-2`. Returns the selected pod.
+/// Points the Service `measured` at `pod-1` if `number` is even, otherwise at `pod-2`. Returns the selected
+/// pod.
 fn switch_selector(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
@@ -55,7 +56,10 @@ fn await_answer_from(lab: &Lab, machine: usize, address: &str, pod: &str) {
         server.read_to_string(&mut page).map(|_| page)
     };
     while !fetch_page().is_ok_and(|page| page.contains(pod)) {
-        assert!(started_at.elapsed() < FORMATION_TIMEOUT, "{pod} never answers");
+        assert!(
+            started_at.elapsed() < FORMATION_TIMEOUT,
+            "{pod} never answers"
+        );
         thread::sleep(Duration::from_millis(1));
     }
 }
@@ -129,7 +133,7 @@ fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize
     block_on(futures::stream::iter(numbers).for_each_concurrent(4, create));
     for pod in PODS {
         until("the last Service answers", FORMATION_TIMEOUT, || {
-            lab.ask_from(pod, &last_service)
+            lab.http_get_from(pod, &last_service)
         });
     }
 }
@@ -177,7 +181,7 @@ fn figures_of_a_cluster() {
     let address = with_port_80(measured_service["spec"]["clusterIP"].as_str().unwrap());
     let measure = || {
         enter_namespace(&lab, ROUTER);
-        let api = Access::of_kubeconfig(&lab.kubeconfig())
+        let api = Access::from_kubeconfig(&lab.kubeconfig())
             .unwrap()
             .client()
             .unwrap();

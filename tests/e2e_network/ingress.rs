@@ -24,9 +24,9 @@ const WEB_SOCKET_SCRIPT: &str = r#"
 /// Starts the ACME server Pebble. Nodes that start later use Pebble for certificates and as their upstream DNS server.
 /// Pebble resolves every name to the second node.
 pub fn start_pebble(lab: &mut Lab) -> Pebble {
-    let family = lab.setup.machines[0];
+    let family = lab.setup.machine_families[0];
     let addresses =
-        [14_000, 15_000, 8_053, 8_055].map(|port| SocketAddr::new(family.on_wire(1, 1), port));
+        [14_000, 15_000, 8_053, 8_055].map(|port| SocketAddr::new(family.link_address(1, 1), port));
     let pebble = Pebble::start(addresses, family.at(2, 80), |program| {
         lab.command(ROUTER, program)
     });
@@ -49,7 +49,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
     ];
     let spec = json!({"rules": [{"host": HOST, "http": {"paths": paths}}], "tls": [{"hosts": [HOST], "secretName": "shop"}]});
     lab.apply(&[json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": spec})]);
-    for family in lab.setup.pods {
+    for family in lab.setup.pod_families {
         for node in 1..=NODES {
             let curl = format!(
                 "curl -sS -m 5 -w '%{{http_version}} %{{http_code}}' --cacert {} --connect-to '::{}' https://{HOST}",
@@ -66,7 +66,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
         }
         let script = format!(
             "perl -MIO::Socket::IP -e '{WEB_SOCKET_SCRIPT}' {}",
-            family.on_wire(3, 2)
+            family.link_address(3, 2)
         );
         assert_eq!(
             until("the WebSocket opens", STEP_TIMEOUT, || lab

@@ -164,10 +164,11 @@ fn start_pod(lab: &Lab, name: &str, resources: &[Value]) {
 
 /// One patch changes the limits of six containers. The first container has no limits before the resize.
 fn resize_six_containers(lab: &Lab) {
+    // Each pair is the CPU limit in millicores and the memory limit in MiB.
     let old_limits = [(20, 40), (10, 50), (20, 50), (30, 60), (30, 60)];
     let new_limits = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
     let resources =
-        |(millicores, mebibytes)| json!({"requests": amounts(5, 10), "limits": amounts(millicores, mebibytes)});
+        |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
     let initial = [json!({})].into_iter().chain(old_limits.map(resources));
     start_pod(lab, "six", &initial.collect::<Vec<_>>());
     let containers = new_limits.map(resources).into_iter().enumerate();
@@ -183,7 +184,7 @@ fn resize_six_containers(lab: &Lab) {
 /// Resizes a pod with a PUT, from a CPU request of 2m to 1m. Both requests give the kernel's smallest CPU weight, but
 /// the status must still show the new request.
 fn resize_by_update_and_resize_equivalent(lab: &Lab) {
-    let resources = |millicores: &str| json!({"requests": {"cpu": millicores}, "limits": {"cpu": "50m"}});
+    let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": "50m"}});
     start_pod(lab, "one", &[resources("2m")]);
     let mut pod = lab.get(1, "pod one").unwrap();
     pod["spec"]["containers"][0]["resources"] = resources("1m");
@@ -251,9 +252,9 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
     await_limits_of_pod(lab, "whole", &guaranteed, 100, 100);
 
     let resources =
-        |(millicores, mebibytes)| json!({"requests": amounts(5, 10), "limits": amounts(millicores, mebibytes)});
+        |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
     let pod_level =
-        |(millicores, mebibytes)| json!({"requests": amounts(20, 30), "limits": amounts(millicores, mebibytes)});
+        |(cpu, memory)| json!({"requests": amounts(20, 30), "limits": amounts(cpu, memory)});
     run_pod("part", &pod_level((60, 80)), &resources((50, 60)));
     for (pod_limits, limits) in [((90, 100), (70, 90)), ((40, 70), (30, 50))] {
         let container = |name: &str| json!({"name": name, "resources": resources(limits)});

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::{Family, IMAGE, Lab, ROUTER};
 use crate::{
-    PODS, addresses, await_all_pods_answer, await_only_responders, with_port_80, ips, responding_pods, service,
+    PODS, addresses, await_all_pods_answer, await_only_responders, ips, responding_pods, service,
+    with_port_80,
 };
 
 pub fn check(lab: &Lab) {
@@ -29,7 +30,8 @@ fn create_service(lab: &Lab, name: &str, overrides: &Value) -> Vec<String> {
     lab.apply(&[service(name, spec)]);
     let created = lab.get(1, &format!("service {name}")).unwrap();
     let ips = created["spec"]["clusterIPs"].as_array().unwrap().iter();
-    ips.map(|address| with_port_80(address.as_str().unwrap())).collect()
+    ips.map(|address| with_port_80(address.as_str().unwrap()))
+        .collect()
 }
 
 /// Large responses would hang if the pods' MTU did not allow for the overlay's headers.
@@ -49,10 +51,10 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
         "ports": [{"port": 8090, "targetPort": 80}],
     });
     create_service(lab, "local", &spec);
-    let families = lab.setup.pods;
+    let families = lab.setup.pod_families;
     let node_ips: Vec<_> = families
         .iter()
-        .map(|family| family.on_wire(3, 2).to_string())
+        .map(|family| family.link_address(3, 2).to_string())
         .collect();
     let spec = until("only the pod's node is listed", STEP_TIMEOUT, || {
         let local = lab.get(1, "service local")?;
@@ -77,7 +79,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
             assert!(
                 client_ip
                     .trim()
-                    .ends_with(&family.on_wire(3, 1).to_string()),
+                    .ends_with(&family.link_address(3, 1).to_string()),
                 "{client_ip}"
             );
         }
@@ -110,16 +112,16 @@ fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
         Family::V4 => "198.51.100.7",
         Family::V6 => "2001:db8::7",
     };
-    let external_ips: Vec<_> = lab.setup.pods.iter().map(external).collect();
+    let external_ips: Vec<_> = lab.setup.pod_families.iter().map(external).collect();
     create_service(
         lab,
         "external",
         &json!({"externalIPs": external_ips, "selector": {"app": "web"}}),
     );
-    for (address, family) in external_ips.into_iter().zip(lab.setup.pods) {
+    for (address, family) in external_ips.into_iter().zip(lab.setup.pod_families) {
         lab.on(
             ROUTER,
-            &format!("ip route add {address} via {}", family.on_wire(2, 2)),
+            &format!("ip route add {address} via {}", family.link_address(2, 2)),
         );
         await_all_pods_answer(lab, ROUTER, &with_port_80(address));
     }
@@ -151,7 +153,7 @@ fn manual_endpoint_slices_are_served(lab: &Lab) {
     };
     let slices = addresses(lab, "pod-2")
         .into_iter()
-        .zip(lab.setup.pods)
+        .zip(lab.setup.pod_families)
         .map(slice);
     lab.apply(&slices.collect::<Vec<_>>());
     for address in create_service(lab, "by-hand", &json!({})) {

@@ -105,15 +105,15 @@ pub fn kubectl_guestbook(lab: &Lab) {
     );
     let await_entry = |text: &str| {
         until("the entry can be read", STEP_TIMEOUT, || {
-            let printed = lab.ask_from("pod-1", "front")?;
+            let printed = lab.http_get_from("pod-1", "front")?;
             printed.contains(text).then_some(()).ok_or(printed)
         });
     };
     until("an entry is written", STEP_TIMEOUT, || {
-        let printed = lab.ask_from("pod-1", "front/first")?;
+        let printed = lab.http_get_from("pod-1", "front/first")?;
         printed.contains("first").then_some(()).ok_or(printed)
     });
     await_entry("first");
-    lab.ask_from("pod-1", "front/second").unwrap();
+    lab.http_get_from("pod-1", "front/second").unwrap();
     await_entry("second");
 }

@@ -16,12 +16,12 @@ use kagero::env::signer::Signer;
 use kagero::http::State;
 use kagero::resource::kinds::registry;
 use kagero_trust::{
-    Allowed, Authorities, ClusterSecret, JoinRequest, JoinTokens, Realm, WorkerKey,
+    Authorities, ClusterSecret, JoinRequest, JoinTokenIssuer, Realm, TokenScope, WorkerKey,
 };
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use serde_json::{Value, json};
 
-use crate::support::client::{Answer, Api, Lines, get, patch, post, send, start};
+use crate::support::client::{Answer, Api, WatchStream, get, patch, post, send, start};
 use crate::support::{Backend, state};
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
@@ -94,7 +94,7 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
 async fn a_workers_certificate_grants_access_to_no_resource() {
     let (_backend, _admin, secured_api, _) = apis_with_ci_token().await;
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
-    let allowed = Allowed {
+    let allowed = TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["*".to_owned()],
         labels: BTreeMap::new(),
@@ -105,7 +105,7 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
         labels: BTreeMap::new(),
     };
     let (key, now) = (WorkerKey::new([1; 32]), SystemClock::new().wall().into());
-    let tokens = JoinTokens::new(&secret);
+    let tokens = JoinTokenIssuer::new(&secret);
     let chain = tokens.certify((&allowed, &join_request), (&key.public, None), now, [2; 32]);
     let certificate = Authorities::new(&secret, Realm::Api).verify_client(&chain.unwrap()[0], now);
     let certificate = Rc::new(certificate);
@@ -192,7 +192,11 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
     send_with_token(&secured_api, "a.b.c", list())
         .await
         .fails(401, "Unauthorized");
-    send(&admin_api, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    send(
+        &admin_api,
+        TestRequest::delete().uri(&format!("{ACCOUNTS}/ci")),
+    )
+    .await;
     let status = send_with_token(&secured_api, &token, list())
         .await
         .fails(401, "Unauthorized");
@@ -224,11 +228,15 @@ async fn a_watch_ends_when_its_service_account_is_deleted() {
     let answer = actix_web::dev::Service::call(&secured_api, request.to_request()).await;
     let answer = answer.unwrap();
     assert_eq!(answer.status(), 200);
-    let mut lines = Lines {
+    let mut lines = WatchStream {
         body: answer.into_body(),
-        read: Vec::new(),
+        buffer: Vec::new(),
     };
-    send(&admin_api, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    send(
+        &admin_api,
+        TestRequest::delete().uri(&format!("{ACCOUNTS}/ci")),
+    )
+    .await;
     assert_eq!(lines.next().await, None);
 }
 

@@ -171,7 +171,9 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
     };
     assert_annotated("m1");
     bind_policy("c", "Deny").await;
-    let refused = send(&api, creation_by_ann("m2")).await.fails(422, "Invalid");
+    let refused = send(&api, creation_by_ann("m2"))
+        .await
+        .fails(422, "Invalid");
     assert!(
         refused.to_string().contains("cannot delete it"),
         "{refused}"
@@ -183,7 +185,8 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
             .code,
         201
     );
-    assert_eq!(next_line(&audit_lines)["annotations"], json!({"p/of": "m3"}));
+    let line = next_line(&audit_lines);
+    assert_eq!(line["annotations"], json!({"p/of": "m3"}));
 }
 
 #[actix_web::test]

@@ -4,7 +4,7 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use crate::support::client::{
-    Answer, Api, Lines, TABLE, event, get, get_as, names, patch, post, send, start,
+    Answer, Api, TABLE, WatchStream, event, get, get_with_accept, names, patch, post, send, start,
 };
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
@@ -60,7 +60,7 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
         } else {
             "/apis"
         };
-        let discovery = get_as(&api, root, AGGREGATED).await;
+        let discovery = get_with_accept(&api, root, AGGREGATED).await;
         let resource = format!(r#""resource":{:?}"#, kind.plural);
         assert!(discovery.text().contains(&resource), "{}", kind.plural);
     }
@@ -79,7 +79,7 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
         get(&api, "/apis/stable.example.com").await.json()["preferredVersion"]["version"],
         "v1"
     );
-    let discovery = get_as(&api, "/apis", AGGREGATED).await.json();
+    let discovery = get_with_accept(&api, "/apis", AGGREGATED).await.json();
     let items = discovery["items"].as_array().unwrap();
     let group_entry = items
         .iter()
@@ -187,7 +187,10 @@ async fn strict_cr_no_schema() {
     let strict_uri = format!("{CRON_TABS}/a?fieldValidation=Strict");
     let object = cron_tab("a", &json!({"whatever": {"b": [1]}}));
     let answer = apply(&api, &strict_uri, "m", &object.to_string()).await;
-    assert_eq!((answer.code, &answer.json()["spec"]), (201, &object["spec"]));
+    assert_eq!(
+        (answer.code, &answer.json()["spec"]),
+        (201, &object["spec"])
+    );
 }
 
 #[actix_web::test]
@@ -399,8 +402,8 @@ async fn crd_instance_watch() {
     let (_backend, api) = start().await;
     create_crd(&api, &definition(&schema())).await;
     let watch = |name: &str| format!("{CRON_TABS}?watch=true&fieldSelector=metadata.name={name}");
-    let mut watch_a = Lines::open(&api, &watch("a"), "").await;
-    let mut watch_b = Lines::open(&api, &watch("b"), "").await;
+    let mut watch_a = WatchStream::open(&api, &watch("a")).await;
+    let mut watch_b = WatchStream::open(&api, &watch("b")).await;
     for name in ["a", "b"] {
         post(&api, CRON_TABS, &cron_tab(name, &json!({}))).await;
         let uri = format!("{CRON_TABS}/{name}");
@@ -420,7 +423,7 @@ async fn tables_have_the_columns_of_the_definition() {
     create_crd(&api, &definition(&schema())).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({"color": "red"}))).await;
     post(&api, CRON_TABS, &cron_tab("b", &json!({"color": "blue"}))).await;
-    let table = get_as(&api, CRON_TABS, TABLE).await.json();
+    let table = get_with_accept(&api, CRON_TABS, TABLE).await.json();
     let columns = table["columnDefinitions"].as_array().unwrap();
     let columns: Vec<&Value> = columns.iter().map(|column| &column["name"]).collect();
     assert_eq!(columns, ["Name", "Spec", "Replicas"]);
@@ -483,7 +486,10 @@ async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     create_crd(&api, &crd).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     let list_in_v2 = get(&api, &CRON_TABS.replace("v1", "v2")).await.json();
-    assert_eq!(list_in_v2["items"][0]["apiVersion"], "stable.example.com/v2");
+    assert_eq!(
+        list_in_v2["items"][0]["apiVersion"],
+        "stable.example.com/v2"
+    );
     let paths = async || {
         get(&api, "/openapi/v3").await.json()["paths"]
             .as_object()
@@ -549,7 +555,9 @@ async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
         "e": {"type": "object", "anyOf": [{"properties": {"x": {"type": "string"}}}]}, "f": {"$ref": "#/x"},
     }}));
     invalid["metadata"]["name"] = json!("other");
-    let refused = post(&api, DEFINITIONS, &invalid).await.fails(422, "Invalid");
+    let refused = post(&api, DEFINITIONS, &invalid)
+        .await
+        .fails(422, "Invalid");
     let causes = refused["details"]["causes"].as_array().unwrap();
     let fields: Vec<&str> = causes
         .iter()

@@ -18,7 +18,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use kagero::actors::leader::informer::CacheBegan;
 use kagero::actors::leader::outside_metrics::{MetricServers, MetricsReader};
-use kagero::actors::protocol::messages::{Consistency, Read, Submit};
+use kagero::actors::protocol::messages::{Consistency, GetView, Submit};
 use kagero::control::{Controller, Extensions, RootCa};
 use kagero::env::network::{Certificate, Network};
 use kagero::env::tcp::Tcp;
@@ -35,9 +35,9 @@ use tokio::sync::broadcast;
 use tokio_rustls::TlsAcceptor;
 
 use crate::accounts::secured_state;
-use crate::hooks::certificate;
+use crate::hooks::server_tls_config;
 use crate::support::Backend;
-use crate::support::client::{Answer, Api, Lines, get, names, patch, post, send, start};
+use crate::support::client::{Answer, Api, WatchStream, get, names, patch, post, send, start};
 
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const FROG_API: &str = "/apis/frogs.example.com/v1";
@@ -80,7 +80,7 @@ impl FrogServer {
         }
         let provider = Arc::new(ring::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let (tls, ca_bundle) = certificate(clients.build().unwrap());
+        let (tls, ca_bundle) = server_tls_config(clients.build().unwrap());
         let acceptor = TlsAcceptor::from(Arc::new(tls));
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -178,7 +178,9 @@ impl FrogServer {
             });
             return Ok(Response::new(StreamBody::new(changes).boxed_unsync()));
         }
-        Ok(json_response(self.read_or_change_frogs(&method, &subpath, &body)))
+        Ok(json_response(
+            self.read_or_change_frogs(&method, &subpath, &body),
+        ))
     }
 
     /// Handles a request other than a watch, and sends each change to the watchers.
@@ -207,7 +209,7 @@ impl FrogServer {
 
 /// Runs a controller once for the cluster-scoped object with this name, and carries out the controller's writes.
 async fn reconcile(backend: &Addr<Backend>, controller: &impl Controller, name: &str) {
-    let read = Read(Consistency::AtLeast(0));
+    let read = GetView(Consistency::AtLeast(0));
     let (cache, _) = Cache::fill(&backend.send(read).await.unwrap().unwrap());
     let key = ObjectKey::new("", name);
     let mut entropy = StdRng::seed_from_u64(1);
@@ -272,7 +274,8 @@ async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<Frog
     create(&admin, "/api/v1/namespaces", namespace).await;
     let publisher = RootCa::new(move || authorities.clone());
     reconcile(&backend, &publisher, "kube-system").await;
-    let config_map_uri = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+    let config_map_uri =
+        "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let authentication = get(&admin, config_map_uri).await.json()["data"].clone();
     let (server, port, ca_bundle) = FrogServer::start(authentication).await;
     let namespace_uri = "/api/v1/namespaces/default";
@@ -313,9 +316,9 @@ async fn apiservice_extension_server() {
     let frog = |name: &str| json!({"apiVersion": "frogs.example.com/v1", "kind": "Frog", "metadata": {"name": name}});
     let watch = TestRequest::get().uri(&format!("{FROGS}?watch=true"));
     let watch = open_as(&api, "ann", "cooks", watch).await;
-    let mut watch = Lines {
+    let mut watch = WatchStream {
         body: watch.into_body(),
-        read: Vec::new(),
+        buffer: Vec::new(),
     };
     let creation = TestRequest::post().uri(FROGS).set_json(frog("fred"));
     let created = send_as(&api, "ann", "cooks", creation).await;
@@ -404,7 +407,11 @@ async fn discovery_lists_the_resources_of_extension_servers() {
 
 #[actix::test]
 async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
-    for behaviour in [Behaviour::Hangs, Behaviour::Redirects, Behaviour::SendsEndlessBody] {
+    for behaviour in [
+        Behaviour::Hangs,
+        Behaviour::Redirects,
+        Behaviour::SendsEndlessBody,
+    ] {
         let (_backend, admin, api, server) = start_with_frog_server().await;
         assert_eq!(discovery_entry(&api).await["freshness"], "Current");
         // Change the APIService, so that the server is contacted again.
@@ -479,7 +486,7 @@ async fn autoscalers_get_metrics_from_extension_servers() {
         clock: state.clock.clone(),
         entropy: state.entropy.clone(),
     };
-    let read = Read(Consistency::AtLeast(0));
+    let read = GetView(Consistency::AtLeast(0));
     let view = backend.send(read).await.unwrap().unwrap();
     let (cache, _) = Cache::fill(&view);
     let (reader, mut metric_values) = MetricsReader::new(servers, move || Some(view.clone()));

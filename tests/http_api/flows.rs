@@ -8,12 +8,14 @@ use actix_web::dev::{Payload, Service};
 use actix_web::test::{TestRequest, init_service};
 use futures::future::{Either, select};
 use futures::{StreamExt, poll, stream};
-use kagero::actors::protocol::messages::{Consistency, Read};
+use kagero::actors::protocol::messages::{Consistency, GetView};
 use kagero::resource::Status;
 use kagero::store::View;
 use serde_json::{Value, json};
 
-use crate::hooks::{VALIDATING, allowed_map, config_map_hook, configure, hooks};
+use crate::hooks::{
+    VALIDATING, allowed_map, config_map_hook, register_hooks, start_webhook_server,
+};
 use crate::support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 use crate::support::{Backend, state};
@@ -33,10 +35,10 @@ impl Actor for StuckBackend {
     type Context = Context<Self>;
 }
 
-impl Handler<Read> for StuckBackend {
+impl Handler<GetView> for StuckBackend {
     type Result = ResponseFuture<Result<View, Status>>;
 
-    fn handle(&mut self, read: Read, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, read: GetView, _: &mut Self::Context) -> Self::Result {
         if matches!(read.0, Consistency::AtLeast(1..)) {
             return Box::pin(std::future::pending());
         }
@@ -58,14 +60,17 @@ async fn api_with_one_seat(limit_response: Value) -> impl Api {
     state.read = StuckBackend(backend).start().recipient();
     let api = init_service(kagero::http::app(state)).await;
     let allow_all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
-    let rule =
-        json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [allow_all]});
+    let rule = json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [allow_all]});
     let schema =
         json!({"spec": {"priorityLevelConfiguration": {"name": "small"}, "rules": [rule]}});
     let binding = json!({"roleRef": {"kind": "ClusterRole", "name": "all"}, "subjects": [{"kind": "User", "name": "ann"}]});
     for (uri, name, mut object) in [
         (LEVELS, "small", limited_level(1, limit_response)),
-        (LEVELS, "large", limited_level(999, json!({"type": "Reject"}))),
+        (
+            LEVELS,
+            "large",
+            limited_level(999, json!({"type": "Reject"})),
+        ),
         (SCHEMAS, "exempt", schema),
         (
             &format!("{RBAC}/clusterroles"),
@@ -115,10 +120,17 @@ async fn a_full_level_refuses_users_but_never_administrators() {
         let uid = refused.header(&format!("x-kubernetes-pf-{header_part}-uid"));
         assert_eq!(get(&api, uri).await.json()["metadata"]["uid"], uid);
     }
-    let metric_line = r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
+    let metric_line =
+        r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
     assert!(get(&api, "/metrics").await.text().contains(metric_line));
     let exempt = json!({"spec": {"type": "Exempt", "limited": null}});
-    patch(&api, &small_level_uri, "application/merge-patch+json", &exempt).await;
+    patch(
+        &api,
+        &small_level_uri,
+        "application/merge-patch+json",
+        &exempt,
+    )
+    .await;
     assert_eq!(send(&api, list_as_ann("")).await.code, 200);
 }
 
@@ -128,9 +140,19 @@ async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
     let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
     let seat_holder = until_blocked(send(&api, list_as_ann(PAST_REVISION))).await;
-    assert!(send(&api, list_as_ann("")).await.text().contains("time-out"));
+    assert!(
+        send(&api, list_as_ann(""))
+            .await
+            .text()
+            .contains("time-out")
+    );
     let queued = until_blocked(send(&api, list_as_ann(""))).await;
-    assert!(send(&api, list_as_ann("")).await.text().contains("queue-full"));
+    assert!(
+        send(&api, list_as_ann(""))
+            .await
+            .text()
+            .contains("queue-full")
+    );
     drop(seat_holder);
     assert_eq!(queued.await.code, 200);
 }
@@ -140,13 +162,19 @@ async fn queues_limit_the_total_size_of_waiting_bodies() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 50});
     let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
-    let large_request = || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
+    let large_request =
+        || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
     let mut blocked_requests = vec![until_blocked(send(&api, list_as_ann(PAST_REVISION))).await];
     // The waiting bodies may have 16 MiB in total.
     for _ in 0..16 {
         blocked_requests.push(until_blocked(send(&api, large_request())).await);
     }
-    assert!(send(&api, large_request()).await.text().contains("queue-full"));
+    assert!(
+        send(&api, large_request())
+            .await
+            .text()
+            .contains("queue-full")
+    );
     blocked_requests.push(until_blocked(send(&api, list_as_ann(""))).await);
 }
 
@@ -154,7 +182,10 @@ async fn queues_limit_the_total_size_of_waiting_bodies() {
 async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
     let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
-    let watch = api.call(list_as_ann("?watch=true").to_request()).await.unwrap();
+    let watch = api
+        .call(list_as_ann("?watch=true").to_request())
+        .await
+        .unwrap();
     assert_eq!(watch.status(), 200);
     let mut slow_request = as_ann(TestRequest::post(), CONFIG_MAPS).to_request();
     *slow_request.payload() = Payload::Stream {
@@ -169,13 +200,13 @@ async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
 async fn slow_webhooks_hold_no_seat() {
     let (api, hooks) = (
         api_with_one_seat(json!({"type": "Reject"})).await,
-        hooks().await,
+        start_webhook_server().await,
     );
-    configure(
+    register_hooks(
         &api,
         VALIDATING,
         "a",
-        json!([config_map_hook(hooks.at("/hang"))]),
+        json!([config_map_hook(hooks.client_config("/hang"))]),
     )
     .await;
     let mut crd = definition(&schema());
@@ -185,7 +216,7 @@ async fn slow_webhooks_hold_no_seat() {
         .unwrap()
         .push(second_version);
     crd["spec"]["conversion"] = json!({"strategy": "Webhook",
-        "webhook": {"clientConfig": hooks.at("/hang"), "conversionReviewVersions": ["v1"]}});
+        "webhook": {"clientConfig": hooks.client_config("/hang"), "conversionReviewVersions": ["v1"]}});
     assert_eq!(post(&api, DEFINITIONS, &crd).await.code, 201);
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     for request in [

@@ -22,7 +22,12 @@ fn labelled_object(name: &str, spec: Value) -> Value {
 async fn limitrange_list_delete() {
     let (_backend, api) = start().await;
     let other_namespace = json!({"metadata": {"name": "other"}});
-    assert_eq!(post(&api, "/api/v1/namespaces", &other_namespace).await.code, 201);
+    assert_eq!(
+        post(&api, "/api/v1/namespaces", &other_namespace)
+            .await
+            .code,
+        201
+    );
     let limit_range = labelled_object(
         "l",
         json!({"limits": [{"type": "Container", "max": {"cpu": "1"}}]}),
@@ -34,7 +39,13 @@ async fn limitrange_list_delete() {
     let list_uri = "/api/v1/limitranges?labelSelector=app%3Dx";
     assert_eq!(names(&get(&api, list_uri).await.json()), ["l", "l"]);
     let change = json!({"spec": {"limits": [{"type": "Container", "max": {"cpu": "2"}}]}});
-    let patched = patch(&api, &format!("{DEFAULT_NAMESPACE}/limitranges/l"), MERGE, &change).await;
+    let patched = patch(
+        &api,
+        &format!("{DEFAULT_NAMESPACE}/limitranges/l"),
+        MERGE,
+        &change,
+    )
+    .await;
     assert_eq!(patched.json()["spec"]["limits"][0]["default"]["cpu"], "2");
     let delete_uri = format!("{DEFAULT_NAMESPACE}/limitranges?labelSelector=app%3Dx");
     assert_eq!(delete(&api, &delete_uri).await.code, 200);
@@ -105,9 +116,13 @@ async fn usage_is_reported_like_metrics_server_does() {
     assert_eq!(post(&api, "/api/v1/nodes", &node).await.code, 201);
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i:1"}]});
     assert_eq!(
-        post(&api, &format!("{DEFAULT_NAMESPACE}/pods"), &labelled_object("p", spec))
-            .await
-            .code,
+        post(
+            &api,
+            &format!("{DEFAULT_NAMESPACE}/pods"),
+            &labelled_object("p", spec)
+        )
+        .await
+        .code,
         201
     );
     // The test backend reports this usage for the node `n1` and for each pod.

@@ -16,18 +16,18 @@ use kagero_trust::{ClusterSecret, TokenKeys};
 use serde_json::{Value, json};
 
 use crate::accounts::secured_state;
-use crate::hooks::Hooks;
+use crate::hooks::WebhookServer;
 use crate::support::client::{post, send, start};
 
 /// Starts a provider on this machine; returns the provider, its URL and its CA certificate.
-async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
-    let key = &keys.public()[0];
+async fn start_provider(keys: &TokenKeys) -> (WebhookServer, String, Vec<u8>) {
+    let key = &keys.public_keys()[0];
     let key_set = json!({"keys": [
         {"kty": "EC", "crv": "P-256", "use": "sig", "kid": key.id, "x": key.x, "y": key.y},
     ]});
     let url: Rc<RefCell<String>> = Rc::default();
     let shared_url = url.clone();
-    let provider = Hooks::start(move |path, _| match path {
+    let provider = WebhookServer::start(move |path, _| match path {
         "/.well-known/openid-configuration" => {
             let shared_url = shared_url.borrow();
             json!({"issuer": *shared_url, "jwks_uri": format!("{shared_url}/keys")})
@@ -36,7 +36,7 @@ async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
         _ => Value::Null,
     })
     .await;
-    let config = provider.at("");
+    let config = provider.client_config("");
     config["url"]
         .as_str()
         .unwrap()
@@ -97,7 +97,11 @@ async fn users_log_in_through_a_provider_and_have_the_rights_of_their_groups() {
     refused.fails(401, "Unauthorized");
     let refused = list_with_token("https://elsewhere.example", "dev", "kagero").await;
     refused.fails(401, "Unauthorized");
-    assert_eq!(provider.paths().len(), 2, "the configuration and the keys should each be fetched once");
+    assert_eq!(
+        provider.paths().len(),
+        2,
+        "the configuration and the keys should each be fetched once"
+    );
 }
 
 #[actix_web::test]

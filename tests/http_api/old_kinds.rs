@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::PODS;
-use crate::support::client::{TABLE, get, get_as, names, post, start};
+use crate::support::client::{TABLE, get, get_with_accept, names, post, start};
 
 #[actix::test]
 async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {
@@ -29,7 +29,7 @@ async fn components_are_healthy_while_the_leader_answers() {
         names(&get(&api, uri).await.json()),
         ["controller-manager", "scheduler"]
     );
-    let table = get_as(&api, &format!("{uri}/scheduler"), TABLE)
+    let table = get_with_accept(&api, &format!("{uri}/scheduler"), TABLE)
         .await
         .json();
     assert_eq!(

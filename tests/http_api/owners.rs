@@ -37,7 +37,10 @@ async fn a_manager_has_one_entry_for_each_api_version_that_it_updates() {
     let (_backend, api) = start().await;
     let mut crd = definition(&schema());
     let second_version = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
-    crd["spec"]["versions"].as_array_mut().unwrap().push(second_version);
+    crd["spec"]["versions"]
+        .as_array_mut()
+        .unwrap()
+        .push(second_version);
     post(&api, DEFINITIONS, &crd).await;
     apply_extra(&api, "one", json!({})).await;
     for (version, expected_entries) in [("v1", 2), ("v2", 3)] {
@@ -64,7 +67,9 @@ async fn a_number_is_the_same_with_and_without_a_zero_fraction() {
         "x-kubernetes-list-map-keys": ["key"], "items": {"type": "object", "properties": fields}});
     post(&api, DEFINITIONS, &definition(&schema)).await;
     // The item gets the default key `2.0`. Both numbers are stored as integers.
-    let created = apply_extra(&api, "one", json!([{"count": 1.0}])).await.json();
+    let created = apply_extra(&api, "one", json!([{"count": 1.0}]))
+        .await
+        .json();
     assert_eq!(created["spec"]["extra"], json!([{"key": 2, "count": 1}]));
     apply_extra(&api, "two", json!([{"key": 2.0, "count": 3}]))
         .await

@@ -153,8 +153,14 @@ async fn a_certificate_identifies_the_user() {
     let admin = init_service(kagero::http::app(state(&backend))).await;
     let namespace = json!({"metadata": {"name": "kube-system"}});
     create(&admin, "/api/v1/namespaces", &namespace).await;
-    let revocations = json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
-    create(&admin, "/api/v1/namespaces/kube-system/configmaps", &revocations).await;
+    let revocations =
+        json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
+    create(
+        &admin,
+        "/api/v1/namespaces/kube-system/configmaps",
+        &revocations,
+    )
+    .await;
     let (code, response_body) = get_nodes("bob", "kagero:admins", None).await;
     assert!(
         code == 401 && response_body.contains("revoked"),
@@ -292,7 +298,8 @@ async fn access_reviews() {
             );
         }
     }
-    let other_namespace_uri = "/apis/authorization.k8s.io/v1/namespaces/other/localsubjectaccessreviews";
+    let other_namespace_uri =
+        "/apis/authorization.k8s.io/v1/namespaces/other/localsubjectaccessreviews";
     let attributes = json!({"namespace": "default", "verb": "get", "resource": "pods"});
     let review = json!({"spec": {"user": account_user, "resourceAttributes": attributes}});
     post(&api, other_namespace_uri, &review)

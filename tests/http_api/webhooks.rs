@@ -5,7 +5,8 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use crate::hooks::{
-    MUTATING, SLOW_DELAY, VALIDATING, allowed_map, config_map_hook, configure, hooks, map,
+    MUTATING, SLOW_DELAY, VALIDATING, allowed_map, config_map_hook, map, register_hooks,
+    start_webhook_server,
 };
 use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
@@ -24,21 +25,22 @@ async fn delete(api: &impl Api, uri: &str) -> Answer {
 
 #[actix::test]
 async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for path in ["/hang", "/endless", "/elsewhere", "/lie"] {
-        let mut webhook = config_map_hook(hooks.at(path));
+        let mut webhook = config_map_hook(hooks.client_config(path));
         webhook["timeoutSeconds"] = json!(1);
-        configure(&api, VALIDATING, "a", json!([webhook])).await;
+        register_hooks(&api, VALIDATING, "a", json!([webhook])).await;
         let secret = json!({"metadata": {"name": "s"}});
         let object = allowed_map("m");
-        let (refused, other_writes_duration) = futures::join!(post(&api, CONFIG_MAPS, &object), async {
-            let started = tokio::time::Instant::now();
-            for _ in 0..20 {
-                assert_created(&post(&api, SECRETS, &secret).await);
-                delete(&api, &format!("{SECRETS}/s")).await;
-            }
-            started.elapsed()
-        });
+        let (refused, other_writes_duration) =
+            futures::join!(post(&api, CONFIG_MAPS, &object), async {
+                let started = tokio::time::Instant::now();
+                for _ in 0..20 {
+                    assert_created(&post(&api, SECRETS, &secret).await);
+                    delete(&api, &format!("{SECRETS}/s")).await;
+                }
+                started.elapsed()
+            });
         refused.fails(500, "InternalError");
         assert!(
             other_writes_duration.as_millis() < 900,
@@ -50,13 +52,13 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
 
 #[actix::test]
 async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     assert_created(&post(&api, CONFIG_MAPS, &allowed_map("m")).await);
-    configure(
+    register_hooks(
         &api,
         VALIDATING,
         "a",
-        json!([config_map_hook(hooks.at("/slow"))]),
+        json!([config_map_hook(hooks.client_config("/slow"))]),
     )
     .await;
     let uri = format!("{CONFIG_MAPS}/m");
@@ -69,11 +71,11 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
         delete(&api, &uri).await;
         delete(&api, &format!("{VALIDATING}/a")).await;
         assert_created(&post(&api, CONFIG_MAPS, &map("m", json!({"b": "2"}))).await);
-        configure(
+        register_hooks(
             &api,
             VALIDATING,
             "a",
-            json!([config_map_hook(hooks.at("/slow"))]),
+            json!([config_map_hook(hooks.client_config("/slow"))]),
         )
         .await;
     });
@@ -86,8 +88,8 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
 
 #[actix::test]
 async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
-    let ((_backend, api), hooks) = (start().await, hooks().await);
-    let (config, port) = hooks.behind("hooks", "/stage-1");
+    let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    let (config, port) = hooks.service_client_config("hooks", "/stage-1");
     let ports = json!([{"port": 443, "targetPort": port}]);
     let service =
         json!({"metadata": {"name": "hooks"}, "spec": {"ports": ports, "selector": {"a": "b"}}});
@@ -115,8 +117,13 @@ async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
         )
         .await,
     );
-    configure(&api, MUTATING, "a", json!([config_map_hook(config)])).await;
-    let dry_run = post(&api, &format!("{CONFIG_MAPS}?dryRun=All"), &allowed_map("m")).await;
+    register_hooks(&api, MUTATING, "a", json!([config_map_hook(config)])).await;
+    let dry_run = post(
+        &api,
+        &format!("{CONFIG_MAPS}?dryRun=All"),
+        &allowed_map("m"),
+    )
+    .await;
     assert_eq!(
         dry_run.json()["data"]["mutation-stage-1"],
         "yes",
@@ -124,7 +131,9 @@ async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
         dry_run.text()
     );
     assert_eq!(hooks.requests.borrow()[0].1["request"]["dryRun"], true);
-    get(&api, &format!("{CONFIG_MAPS}/m")).await.fails(404, "NotFound");
+    get(&api, &format!("{CONFIG_MAPS}/m"))
+        .await
+        .fails(404, "NotFound");
 }
 
 #[actix::test]

@@ -93,7 +93,10 @@ async fn pod_log_websocket() {
     let received = read_messages(server.stream().await, &path, "binary.k8s.io").await;
     assert_eq!(
         received,
-        [(BINARY, b"container is ".to_vec()), (BINARY, b"alive\n".to_vec())]
+        [
+            (BINARY, b"container is ".to_vec()),
+            (BINARY, b"alive\n".to_vec())
+        ]
     );
     let received = read_messages(server.stream().await, &path, "base64.binary.k8s.io").await;
     // `YWxpdmUK` is `alive\n` in Base64.

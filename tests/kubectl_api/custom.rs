@@ -3,11 +3,12 @@
 use serde_json::{Value, json};
 
 use crate::support::custom::{cron_tab, definition, schema};
-use crate::support::kubectl::{Kubectl, programs};
+use crate::support::kubectl::{Kubectl, kubectl_programs};
 
+/// kubectl explains a custom kind, refuses objects that violate its schema, and manages valid objects.
 #[actix_web::test]
 async fn crd_openapi_schema() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
             .apply(&definition(&schema()))
@@ -23,8 +24,8 @@ async fn crd_openapi_schema() {
             .run("explain ct.spec.image")
             .await
             .prints("What runs.");
-        let unknown = cron_tab("a", &json!({"frogs": 1}));
-        let error = kubectl.apply(&unknown).await.fails();
+        let with_unknown_field = cron_tab("a", &json!({"frogs": 1}));
+        let error = kubectl.apply(&with_unknown_field).await.fails();
         assert!(error.contains("spec.frogs"), "{error}");
         let error = kubectl
             .apply(
@@ -69,55 +70,65 @@ async fn crd_openapi_schema() {
     }
 }
 
+/// Unknown fields are kept if the schema preserves them: at its root, in a nested object, or everywhere.
 #[actix_web::test]
 async fn crd_openapi_preserve_root_and_crd_openapi_preserve_nested_and_crd_openapi_no_schema() {
     let preserve = "x-kubernetes-preserve-unknown-fields";
-    let root = json!({"type": "object", preserve: true, "properties": {"spec": {"type": "object", "description": "Deep."}}});
-    let nested = json!({"type": "object", "properties": {
+    let open_root = json!({"type": "object", preserve: true, "properties": {"spec": {"type": "object", "description": "Deep."}}});
+    let open_spec = json!({"type": "object", "properties": {
         "spec": {"type": "object", "description": "Deep.", preserve: true},
     }});
-    let none = json!({"type": "object", preserve: true});
-    let in_root = |mut tab: Value| {
-        tab["frogs"] = json!({"a": 1});
-        tab["spec"] = json!({});
-        tab
+    let no_schema = json!({"type": "object", preserve: true});
+    let move_unknown_field_to_root = |mut object: Value| {
+        object["frogs"] = json!({"a": 1});
+        object["spec"] = json!({});
+        object
     };
-    for program in programs() {
-        for schema in [&root, &nested, &none] {
+    for program in kubectl_programs() {
+        for schema in [&open_root, &open_spec, &no_schema] {
             let kubectl = Kubectl::new(&program).await;
             kubectl.apply(&definition(schema)).await.prints("created");
-            let tab = cron_tab("a", &json!({"frogs": {"a": 1}}));
-            let tab = if *schema == root { in_root(tab) } else { tab };
+            let object = cron_tab("a", &json!({"frogs": {"a": 1}}));
+            let object = if *schema == open_root {
+                move_unknown_field_to_root(object)
+            } else {
+                object
+            };
             kubectl
-                .pipe(&["create", "-f", "-"], &tab.to_string())
+                .run_with_input(&["create", "-f", "-"], &object.to_string())
                 .await
                 .prints("created");
-            kubectl.apply(&tab).await.prints("configured");
+            kubectl.apply(&object).await.prints("configured");
             let stored = kubectl.get("crontab a").await;
-            let frogs = if *schema == root {
+            let frogs = if *schema == open_root {
                 &stored["frogs"]
             } else {
                 &stored["spec"]["frogs"]
             };
             assert_eq!(frogs, &json!({"a": 1}));
             kubectl.run("explain crontabs").await.prints("DESCRIPTION:");
-            if *schema != none {
+            if *schema != no_schema {
                 kubectl.run("explain crontabs.spec").await.prints("Deep.");
             }
         }
     }
 }
 
+/// `kubectl api-resources` lists all built-in kinds, and lists a custom kind after it was defined.
 #[actix_web::test]
 async fn aggregated_discovery_client_and_aggregated_discovery_client_crd() {
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
-        let before = kubectl.run("api-resources").await.succeeds();
+        let built_in_resources = kubectl.run("api-resources").await.succeeds();
         for kind in kagero::resource::kinds::registry::kinds() {
-            let is_listed = before
+            let is_listed = built_in_resources
                 .lines()
                 .any(|line| line.split(' ').next() == Some(kind.plural));
-            assert!(is_listed, "{} is missing in {before}", kind.plural);
+            assert!(
+                is_listed,
+                "{} is missing in {built_in_resources}",
+                kind.plural
+            );
         }
         kubectl
             .apply(&definition(&schema()))
@@ -131,14 +142,14 @@ async fn aggregated_discovery_client_and_aggregated_discovery_client_crd() {
 }
 
 #[actix_web::test]
-async fn server_side_apply_takes_over_what_the_client_applied() {
-    for program in programs() {
+async fn server_side_apply_takes_over_the_fields_of_client_side_apply() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
-        let map = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": value}});
-        kubectl.apply(&map("1")).await.prints("created");
+        let config_map = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": value}});
+        kubectl.apply(&config_map("1")).await.prints("created");
         let server_side = ["apply", "--server-side", "-f", "-"];
         kubectl
-            .pipe(&server_side, &map("2").to_string())
+            .run_with_input(&server_side, &config_map("2").to_string())
             .await
             .prints("serverside-applied");
         let with_fields = kubectl
@@ -154,8 +165,11 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
             !without_fields.contains("managedFields"),
             "{without_fields}"
         );
-        let other = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
-        let error = kubectl.pipe(&other, &map("3").to_string()).await.fails();
+        let as_other_manager = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
+        let error = kubectl
+            .run_with_input(&as_other_manager, &config_map("3").to_string())
+            .await
+            .fails();
         assert!(
             error.contains(r#"conflict with "kubectl": .data.k"#),
             "{error}"
@@ -169,7 +183,7 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
             "-",
         ];
         kubectl
-            .pipe(&forced, &map("3").to_string())
+            .run_with_input(&forced, &config_map("3").to_string())
             .await
             .prints("serverside-applied");
         assert_eq!(kubectl.get("cm a").await["data"]["k"], "3");
@@ -183,7 +197,7 @@ async fn kubectl_approves_certificates_and_explains_kinds_that_are_only_stored()
     let spec = json!({"request": pem, "signerName": "kubernetes.io/kube-apiserver-client", "usages": ["client auth"]});
     let request = json!({"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest",
         "metadata": {"name": "alice"}, "spec": spec});
-    for program in programs() {
+    for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl.apply(&request).await.prints("created");
         kubectl.run("get csr").await.prints("Pending");

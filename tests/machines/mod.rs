@@ -35,13 +35,14 @@ pub fn free_addresses<const N: usize>() -> [String; N] {
 /// The process of one node.
 pub struct Machine {
     pub name: String,
+    /// The address of the node's API.
     pub api: String,
     child: Child,
 }
 
 impl Machine {
-    /// The node in the form that the helpers for `kagero dev` use.
-    pub fn line(&self) -> NodeProcess {
+    /// Describes the node for the helpers in `tests/dev`.
+    pub fn node_process(&self) -> NodeProcess {
         NodeProcess {
             name: self.name.clone(),
             pid: self.child.id(),
@@ -64,11 +65,12 @@ impl Machine {
 
 /// The processes of a cluster, with their files and kubectl. Dropping it kills the remaining processes.
 pub struct Machines {
+    /// The nodes that were started, and not yet killed or stopped.
     pub all: Vec<Machine>,
     /// Environment variables of all nodes that are started from now on.
     pub variables: Vec<(String, String)>,
     seeds: Vec<String>,
-    files: TempDir,
+    temp_dir: TempDir,
 }
 
 impl Machines {
@@ -78,14 +80,14 @@ impl Machines {
             all: Vec::new(),
             variables: Vec::new(),
             seeds: seeds.to_vec(),
-            files: tempfile::tempdir().unwrap(),
+            temp_dir: tempfile::tempdir().unwrap(),
         }
     }
 
     /// Starts a node that listens on an address.
     pub fn start(&mut self, name: &str, listen: &str, flags: &[&str]) {
         let [api] = free_addresses();
-        let file = |kind: &str| self.files.path().join(format!("{name}.{kind}"));
+        let file = |kind: &str| self.temp_dir.path().join(format!("{name}.{kind}"));
         let log = fs::File::create(file("log")).unwrap();
         let child = Command::new(KAGERO)
             .args(["run", "--runtime", "process", "--die-with-parent"])
@@ -116,13 +118,13 @@ impl Machines {
         found.unwrap_or_else(|| panic!("there is no machine {name}"))
     }
 
-    /// Kills a node, and those of these pods that run on it.
+    /// Kills a node. Also kills each pod in `pods` that runs on this node.
     pub fn kill(&mut self, name: &str, pods: &[Value]) {
         let index = self.all.iter().position(|m| m.name == name).unwrap();
         self.all.remove(index).kill(pods);
     }
 
-    /// Ends a node's process as a service manager does; returns its exit code.
+    /// Stops a node with SIGTERM, as a service manager does; returns its exit code.
     pub fn stop(&mut self, name: &str) -> Option<i32> {
         let index = self.all.iter().position(|m| m.name == name).unwrap();
         let mut machine = self.all.remove(index);
@@ -132,26 +134,26 @@ impl Machines {
 
     /// The last lines that a node logged.
     pub fn log(&self, name: &str) -> String {
-        let path = self.files.path().join(format!("{name}.log"));
+        let path = self.temp_dir.path().join(format!("{name}.log"));
         let text = fs::read_to_string(path).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
     /// The folders of PersistentVolumes on a node's disk.
-    pub fn folders(&self, name: &str) -> Vec<String> {
-        let folders = self.files.path().join(format!("{name}.data/storage"));
+    pub fn volume_folders(&self, name: &str) -> Vec<String> {
+        let folders = self.temp_dir.path().join(format!("{name}.data/storage"));
         let entries = fs::read_dir(folders).into_iter().flatten().flatten();
         let names = entries.map(|entry| entry.file_name().into_string().unwrap());
         names.collect()
     }
 
-    /// Runs `kubectl …` with a node's API.
+    /// Runs `kubectl …` against the API of the node `api_node`.
     pub fn kubectl(&self, api_node: &str, arguments: &[&str]) -> Output {
         Command::new("kubectl")
             .args(["--server", &format!("http://{}", self.get(api_node).api)])
             .args(arguments)
-            .env("HOME", self.files.path())
+            .env("HOME", self.temp_dir.path())
             .env_remove("KUBECONFIG")
             .output()
             .unwrap()
@@ -165,7 +167,7 @@ impl Machines {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// A list of objects from one node's API.
+    /// Runs `kubectl get …` against a node's API; returns the listed objects.
     pub fn list(&self, api_node: &str, arguments: &[&str]) -> Vec<Value> {
         let arguments = [&["get", "-o", "json"], arguments].concat();
         let list: Value = serde_json::from_str(&self.kubectl_ok(api_node, &arguments)).unwrap();
@@ -176,7 +178,7 @@ impl Machines {
     pub fn kagero(&self, arguments: &[&str]) -> (i32, String, String) {
         let output = Command::new(KAGERO)
             .args(arguments)
-            .env("HOME", self.files.path())
+            .env("HOME", self.temp_dir.path())
             .output()
             .unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -195,7 +197,7 @@ impl Drop for Machines {
             // The process may have ended by itself.
             let _ = machine.child.wait();
         }
-        for pid in processes_in(self.files.path().to_str().unwrap()) {
+        for pid in pids_using_directory(self.temp_dir.path().to_str().unwrap()) {
             signal(pid, Signal::KILL);
         }
     }
@@ -203,8 +205,8 @@ impl Drop for Machines {
 
 /// Processes whose environment mentions this directory. Pods' processes match too, because the directory contains
 /// their volumes.
-fn processes_in(directory: &str) -> BTreeSet<u32> {
-    pids_by_variable(|variable| {
+fn pids_using_directory(directory: &str) -> BTreeSet<u32> {
+    pids_with_environment_variable(|variable| {
         variable
             .windows(directory.len())
             .any(|part| part == directory.as_bytes())
@@ -214,10 +216,10 @@ fn processes_in(directory: &str) -> BTreeSet<u32> {
 /// The processes of a pod. They are recognised by `HOSTNAME`, which is the pod's name.
 pub fn pids_of(pod: &Value) -> BTreeSet<u32> {
     let hostname = format!("HOSTNAME={}", pod["metadata"]["name"].as_str().unwrap());
-    pids_by_variable(|variable| variable == hostname.as_bytes())
+    pids_with_environment_variable(|variable| variable == hostname.as_bytes())
 }
 
-fn pids_by_variable(is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<u32> {
+fn pids_with_environment_variable(is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<u32> {
     let mut pids = BTreeSet::new();
     for entry in fs::read_dir("/proc").unwrap() {
         let entry = entry.unwrap();
@@ -232,8 +234,8 @@ fn pids_by_variable(is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<u32> {
     pids
 }
 
-/// The processes of several pods, by pod.
-pub fn processes(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
+/// The processes of several pods, by the pod's name.
+pub fn pids_by_pod(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
     let name = |pod: &Value| pod["metadata"]["name"].as_str().unwrap().to_owned();
     pods.iter().map(|pod| (name(pod), pids_of(pod))).collect()
 }
@@ -244,15 +246,15 @@ pub fn processes(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
 )]
 type Stream = std::net::TcpStream;
 
-/// A proxy in front of a node's peer address. While it is cut, no peer reaches the node.
+/// A proxy in front of a node's peer address. After `cut` is called, no peer reaches the node until `open` is called.
 pub struct Proxy {
     pub address: String,
-    cut: Arc<AtomicBool>,
+    is_cut: Arc<AtomicBool>,
     streams: Arc<Mutex<Vec<Stream>>>,
 }
 
 impl Proxy {
-    /// Starts a proxy for an address, which lets connections through.
+    /// Starts a proxy that forwards connections to `target`.
     #[expect(
         clippy::disallowed_types,
         clippy::disallowed_methods,
@@ -262,15 +264,19 @@ impl Proxy {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Self {
             address: listener.local_addr().unwrap().to_string(),
-            cut: Arc::default(),
+            is_cut: Arc::default(),
             streams: Arc::default(),
         };
-        let (cut, streams, target) = (proxy.cut.clone(), proxy.streams.clone(), target.to_owned());
+        let (is_cut, streams, target) = (
+            proxy.is_cut.clone(),
+            proxy.streams.clone(),
+            target.to_owned(),
+        );
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let mut streams = streams.lock().unwrap();
-                // `cut` takes the same lock, so no connection can slip through.
-                let server = (!cut.load(Ordering::SeqCst)).then(|| Stream::connect(&target));
+                // `Proxy::cut` takes the same lock, so it cannot miss a new connection.
+                let server = (!is_cut.load(Ordering::SeqCst)).then(|| Stream::connect(&target));
                 let Some(Ok(server)) = server else { continue };
                 for (from, to) in [(&client, &server), (&server, &client)] {
                     let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
@@ -285,7 +291,7 @@ impl Proxy {
     /// Closes all connections and accepts no new ones.
     pub fn cut(&self) {
         let mut streams = self.streams.lock().unwrap();
-        self.cut.store(true, Ordering::SeqCst);
+        self.is_cut.store(true, Ordering::SeqCst);
         for stream in streams.drain(..) {
             // This connection may be closed already.
             let _ = stream.shutdown(Shutdown::Both);
@@ -294,7 +300,7 @@ impl Proxy {
 
     /// Lets connections through again.
     pub fn open(&self) {
-        self.cut.store(false, Ordering::SeqCst);
+        self.is_cut.store(false, Ordering::SeqCst);
     }
 }
 

@@ -31,15 +31,17 @@ use crate::dev::{KAGERO, STEP_TIMEOUT, signal, until};
 /// Time between two attempts to stop a runtime's keeper (the parent process of its containers), which may still be
 /// starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the lab tries to stop a keeper.
 const ATTEMPTS_MAX: u32 = 50;
 /// The router's name among the machines. The router runs no node, and can reach every machine.
 pub const ROUTER: &str = "router";
 /// The image of all pods.
 pub const IMAGE: &str = "kagero.test/network:1";
-const BUSYBOX: &str = "/bin/busybox";
-/// A server that answers each HTTP request and each UDP packet at port 80 with the pod's name. `/client` returns the
-/// client's address, `/large` returns a million bytes, `/slow` takes 20 s, and a WebSocket echoes its first bytes.
-const SERVER: &str = r#"
+const BUSYBOX_PATH: &str = "/bin/busybox";
+/// The Perl program that each pod runs. It answers each HTTP request and each UDP packet at port 80 with the pod's
+/// name. `/client` returns the client's address, `/large` returns a million bytes, `/slow` takes 20 s, and a WebSocket
+/// echoes its first bytes.
+const POD_SERVER: &str = r#"
 use IO::Socket::IP;
 chomp(my $name = `hostname`);
 my @everywhere = (LocalHost => "::", LocalPort => 80, V6Only => 0, GetAddrInfoFlags => 0);
@@ -65,7 +67,7 @@ while (my $client = $tcp->accept) {
     close $client;
 }"#;
 /// A shell command that sends a UDP packet to port 80 of an address, and prints the answer.
-pub fn ask_by_udp(address: &str) -> String {
+pub fn udp_request_command(address: &str) -> String {
     let program = r#"
         my $server = IO::Socket::IP->new(Proto => "udp", PeerAddr => $ARGV[0], PeerPort => 80) or die $!;
         alarm 3;
@@ -82,7 +84,7 @@ fn image_files() -> Vec<u8> {
         "busybox", "sh", "hostname", "nslookup", "cat", "sed", "seq", "sleep",
     ] {
         let name = format!("bin/{applet}");
-        tar.append_path_with_name(BUSYBOX, name).unwrap();
+        tar.append_path_with_name(BUSYBOX_PATH, name).unwrap();
     }
     let mut files = BTreeSet::new();
     for program in ["/usr/bin/curl", "/usr/bin/openssl", "/usr/bin/perl"] {
@@ -103,7 +105,7 @@ fn image_files() -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
-/// IPv4 or IPv6, with the lab's addresses in it.
+/// An address family. Its methods return the lab's addresses in that family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     V4,
@@ -112,7 +114,7 @@ pub enum Family {
 
 impl Family {
     /// An address on the link between a machine and the router. `end` is 1 for the router and 2 for the machine.
-    pub fn on_wire(self, machine: usize, end: u8) -> IpAddr {
+    pub fn link_address(self, machine: usize, end: u8) -> IpAddr {
         let text = match self {
             Self::V4 => format!("10.77.{machine}.{end}"),
             Self::V6 => format!("fd77:{machine}::{end}"),
@@ -122,10 +124,10 @@ impl Family {
 
     /// The socket address of a port of a machine.
     pub fn at(self, machine: usize, port: u16) -> SocketAddr {
-        SocketAddr::new(self.on_wire(machine, 2), port)
+        SocketAddr::new(self.link_address(machine, 2), port)
     }
 
-    /// The ranges of pods and of Services.
+    /// The address range for pods, and the address range for Services.
     fn ranges(self) -> [&'static str; 2] {
         match self {
             Self::V4 => ["10.42.0.0/16", "10.43.0.0/16"],
@@ -138,51 +140,51 @@ impl Family {
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     /// The address families of the machines. Nodes listen on the first one.
-    pub machines: &'static [Family],
+    pub machine_families: &'static [Family],
     /// The families of pods and Services, in order.
-    pub pods: &'static [Family],
-    /// The machine whose pods run in Docker.
-    pub docker: Option<usize>,
+    pub pod_families: &'static [Family],
+    /// The number of the machine whose pods run in Docker.
+    pub docker_machine: Option<usize>,
 }
 
 impl Setup {
     /// The default cluster, which needs no flags.
     pub const IPV4: Self = Self {
-        machines: &[Family::V4],
-        pods: &[Family::V4],
-        docker: None,
+        machine_families: &[Family::V4],
+        pod_families: &[Family::V4],
+        docker_machine: None,
     };
 }
 
-/// The machines, numbered from 1. Dropping it removes them with their pods.
+/// The machines, numbered from 1. Dropping the lab removes the machines and their pods.
 pub struct Lab {
     pub setup: Setup,
-    /// The program of the nodes that are started from now on.
+    /// The path of the executable for the nodes that are started from now on.
     pub program: String,
-    /// Further options of those nodes, as `KAGERO_…` variables, and other environment variables.
+    /// Environment variables of the nodes that are started from now on. `KAGERO_…` variables set further options.
     pub variables: Vec<(&'static str, String)>,
-    files: TempDir,
-    /// The processes of the nodes that run.
+    temp_dir: TempDir,
+    /// The node process of each machine; `None` if the node does not run.
     nodes: Vec<Option<Child>>,
 }
 
 impl Lab {
-    /// Machines without nodes. Needs root.
+    /// Creates the router and the machines, and imports the pods' image. Starts no nodes. Needs root.
     pub fn new(machines: usize, setup: Setup) -> Self {
         let lab = Self {
             setup,
             program: KAGERO.to_owned(),
             variables: Vec::new(),
-            files: tempfile::tempdir().unwrap(),
+            temp_dir: tempfile::tempdir().unwrap(),
             nodes: (0..machines).map(|_| None).collect(),
         };
-        let secret = lab.files.path().join("secret");
+        let secret = lab.temp_dir.path().join("secret");
         fs::write(&secret, run(Command::new(KAGERO).arg("secret"))).unwrap();
-        let mut administrator = Command::new(KAGERO);
-        administrator
+        let mut make_kubeconfig = Command::new(KAGERO);
+        make_kubeconfig
             .args(["kubeconfig", "--server", &lab.at(1, 6443), "--secret"])
             .arg(&secret);
-        fs::write(lab.kubeconfig(), run(&mut administrator)).unwrap();
+        fs::write(lab.kubeconfig(), run(&mut make_kubeconfig)).unwrap();
         Self::run_on_host(&format!("ip netns add {}", Self::namespace_name(ROUTER)));
         lab.on(
             ROUTER,
@@ -190,17 +192,17 @@ impl Lab {
         );
         lab.on(ROUTER, "nft add table inet cloud; nft add chain inet cloud c '{ type filter hook forward priority 0; }'");
         (1..=machines).for_each(|number| lab.add_machine(number));
-        if setup.docker.is_some() {
-            let file = lab.files.path().join("image.tar");
+        if setup.docker_machine.is_some() {
+            let file = lab.temp_dir.path().join("image.tar");
             fs::write(&file, image_files()).unwrap();
-            let command = format!("CMD {}", json!(["/usr/bin/perl", "-e", SERVER]));
+            let command = format!("CMD {}", json!(["/usr/bin/perl", "-e", POD_SERVER]));
             run(Command::new("docker")
                 .args(["import", "--change", &command])
                 .arg(file)
                 .arg(IMAGE));
         }
-        lab.in_runtime(0, async |runtime| {
-            let config = json!({"Cmd": ["/usr/bin/perl", "-e", SERVER]});
+        lab.with_runtime(0, async |runtime| {
+            let config = json!({"Cmd": ["/usr/bin/perl", "-e", POD_SERVER]});
             let files = image_files();
             let imported = runtime.images().import_root(&*files, &config, IMAGE);
             imported.unwrap();
@@ -213,7 +215,7 @@ impl Lab {
         let name = format!("n{number}");
         let (machine, router) = (Self::namespace_name(&name), Self::namespace_name(ROUTER));
         Self::run_on_host(&format!("ip netns add {machine}"));
-        // Without this setting, IPv6 addresses can be used only after a second.
+        // Turn off duplicate address detection, which makes a new IPv6 address unusable for a second.
         for end in [&name, ROUTER] {
             self.on(end, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
         }
@@ -222,8 +224,8 @@ impl Lab {
         ));
         self.on(ROUTER, &format!("ip link set r{number} up"));
         self.on(&name, "ip link set eth0 up; ip link set lo up");
-        for family in self.setup.machines {
-            let [gateway, address] = [1, 2].map(|end| family.on_wire(number, end));
+        for family in self.setup.machine_families {
+            let [gateway, address] = [1, 2].map(|end| family.link_address(number, end));
             let (ip, bits) = if address.is_ipv4() {
                 ("ip", 24)
             } else {
@@ -245,20 +247,20 @@ impl Lab {
         }
     }
 
-    /// A port of a machine, at the address at which its node listens.
+    /// The address of a port on a machine, in the address family in which the nodes listen.
     fn at(&self, number: usize, port: u16) -> String {
-        self.setup.machines[0].at(number, port).to_string()
+        self.setup.machine_families[0].at(number, port).to_string()
     }
 
     /// The flags for the ranges of pods and Services; none if the defaults are right.
     fn range_flags(&self) -> Vec<String> {
-        if self.setup.pods == Setup::IPV4.pods {
+        if self.setup.pod_families == Setup::IPV4.pod_families {
             return Vec::new();
         }
         let flag = |(index, name): (usize, &str)| {
             let ranges: Vec<_> = self
                 .setup
-                .pods
+                .pod_families
                 .iter()
                 .map(|family| family.ranges()[index])
                 .collect();
@@ -271,7 +273,7 @@ impl Lab {
             .collect()
     }
 
-    /// The namespace of a machine, e.g. `n1`. No other lab has it.
+    /// The name of the network namespace of a machine such as `n1`. The process id makes the name unique to this lab.
     fn namespace_name(machine: &str) -> String {
         format!("kagero-{}-{machine}", std::process::id())
     }
@@ -280,7 +282,7 @@ impl Lab {
         run(Command::new("sh").args(["-ec", command]))
     }
 
-    /// Runs a command on a machine, which must succeed; returns its output.
+    /// Runs a shell command on a machine, and returns its output. Panics if the command fails.
     pub fn on(&self, machine: &str, command: &str) -> String {
         let printed = self.try_on(machine, command);
         printed.unwrap_or_else(|error| panic!("{machine}: {command}: {error}"))
@@ -306,7 +308,7 @@ impl Lab {
 
     /// The kubeconfig of an administrator, for the first node.
     pub fn kubeconfig(&self) -> PathBuf {
-        self.files.path().join("kubeconfig")
+        self.temp_dir.path().join("kubeconfig")
     }
 
     /// The process id of a node that runs.
@@ -346,7 +348,7 @@ impl Lab {
             .args([
                 "run",
                 "--runtime",
-                if self.setup.docker == Some(number) {
+                if self.setup.docker_machine == Some(number) {
                     "docker"
                 } else {
                     "kagero"
@@ -355,7 +357,7 @@ impl Lab {
                 "--pod-security=privileged",
                 "--secret",
             ])
-            .arg(self.files.path().join("secret"))
+            .arg(self.temp_dir.path().join("secret"))
             .args(["--name", &name, "--machine-id", &name, "--seeds", &seeds])
             .args([
                 "--listen",
@@ -385,7 +387,7 @@ impl Lab {
         }
     }
 
-    /// Runs `kubectl` and returns its output. The arguments may contain spaces.
+    /// Runs `kubectl` against the first node, and returns its output. The arguments may contain spaces.
     pub fn kubectl_args(&self, arguments: &[&str]) -> Result<String, String> {
         output_of(self.kubectl_command(1).args(arguments))
     }
@@ -395,7 +397,7 @@ impl Lab {
         let mut command = self.command(ROUTER, "kubectl");
         command
             .args(["--server", &server])
-            .env("HOME", self.files.path())
+            .env("HOME", self.temp_dir.path())
             .env("KUBECONFIG", self.kubeconfig());
         command
     }
@@ -407,7 +409,7 @@ impl Lab {
 
     /// Creates objects, or changes them.
     pub fn apply(&self, objects: &[Value]) {
-        let file = self.files.path().join("objects.json");
+        let file = self.temp_dir.path().join("objects.json");
         let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
         fs::write(&file, list.to_string()).unwrap();
         let applied = self.kubectl(1, &format!("apply -f {}", file.display()));
@@ -455,14 +457,14 @@ impl Lab {
     }
 
     /// Requests `http://ADDRESS/` from inside a pod, and returns the response.
-    pub fn ask_from(&self, pod: &str, address: &str) -> Result<String, String> {
+    pub fn http_get_from(&self, pod: &str, address: &str) -> Result<String, String> {
         let answer = self.run_in(pod, &format!("curl -sS -m 5 http://{address}/"))?;
         Ok(answer.trim().to_owned())
     }
 
     /// Removes a machine's containers.
     fn remove_containers(&self, number: usize) {
-        if self.setup.docker == Some(number) {
+        if self.setup.docker_machine == Some(number) {
             let scope = self.options(number).run_dir;
             let list_containers = format!(
                 "docker ps -aq --filter label=kagero.dev/scope={}",
@@ -472,7 +474,7 @@ impl Lab {
                 "{list_containers} | xargs -r docker rm -f; docker rmi {IMAGE}"
             ));
         }
-        self.in_runtime(number, async |runtime| {
+        self.with_runtime(number, async |runtime| {
             for container in runtime.list().await.unwrap().containers {
                 runtime.remove_container(&container.id).await.unwrap();
             }
@@ -483,16 +485,17 @@ impl Lab {
     }
 
     fn file(&self, node: &str, kind: &str) -> PathBuf {
-        self.files.path().join(format!("{node}.{kind}"))
+        self.temp_dir.path().join(format!("{node}.{kind}"))
     }
 
-    /// The runtime options of a machine. Machine 0 has no node.
+    /// The runtime options of a machine. All machines share one image directory. The number 0 belongs to no machine,
+    /// and is used only to import the image.
     fn options(&self, number: usize) -> RuntimeOptions {
         let name = format!("n{number}");
         RuntimeOptions {
             run_dir: self.file(&name, "run"),
             data_dir: self.file(&name, "data"),
-            image_dir: self.files.path().join("images"),
+            image_dir: self.temp_dir.path().join("images"),
             registry_mirrors: std::collections::BTreeMap::new(),
             oci_runtime: None,
             over_ipv6: false,
@@ -501,9 +504,9 @@ impl Lab {
     }
 
     /// Runs a closure with a machine's container runtime. The machine's node must not be running.
-    fn in_runtime(&self, number: usize, work: impl AsyncFnOnce(&NativeRuntime) + Send) {
+    fn with_runtime(&self, number: usize, work: impl AsyncFnOnce(&NativeRuntime) + Send) {
         let options = self.options(number);
-        let open = || {
+        let run_work = || {
             actix::System::new().block_on(async {
                 let clock = Rc::new(SystemClock::new());
                 let runtime = NativeRuntime::open_with(KAGERO.into(), options, clock).await;
@@ -519,27 +522,27 @@ impl Lab {
                 }
             });
         };
-        std::thread::scope(|scope| scope.spawn(open).join().unwrap());
+        std::thread::scope(|scope| scope.spawn(run_work).join().unwrap());
     }
 }
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        let is_failing = std::thread::panicking();
+        let has_panicked = std::thread::panicking();
         for number in 1..=self.nodes.len() {
             self.kill(number);
-            if is_failing {
+            if has_panicked {
                 let log = fs::read_to_string(self.file(&format!("n{number}"), "log"));
                 let log = log.unwrap_or_default();
                 let lines: Vec<_> = log.lines().collect();
                 let last = &lines[lines.len().saturating_sub(30)..];
                 eprintln!("n{number}:\n{}", last.join("\n"));
             }
-            // The pods' network devices disappear with the machine. This code runs in another network namespace, so
-            // the runtime has no devices to remove.
+            // Without the file `pod-range`, the runtime does not try to remove the pods' network devices. It could not
+            // find them, because this code runs in another network namespace. They disappear with the machine.
             let _ = fs::remove_file(self.options(number).run_dir.join("pod-range"));
-            let cleared = catch_unwind(AssertUnwindSafe(|| self.remove_containers(number)));
-            assert!(is_failing || cleared.is_ok(), "n{number} left containers");
+            let removal = catch_unwind(AssertUnwindSafe(|| self.remove_containers(number)));
+            assert!(has_panicked || removal.is_ok(), "n{number} left containers");
         }
         let machines = (1..=self.nodes.len()).map(|number| format!("n{number}"));
         for machine in machines.chain([ROUTER.to_owned()]) {

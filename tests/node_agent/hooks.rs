@@ -4,16 +4,17 @@ use serde_json::{Value, json};
 
 use crate::common::RuntimeDir;
 use crate::servers::Server;
-use crate::{deleted, pod, start};
+use crate::{LEADER_TERM, marked_deleted, pod, start_node};
 
-/// Runs a pod with this hook, and then deletes the pod. The pod's container stops at once on SIGTERM.
-async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
+/// Runs a pod with this hook, and then deletes the pod. Asserts that the hook calls the server once, at the right time.
+/// The pod's container stops at once on SIGTERM.
+async fn assert_hook_calls_server(uid: &str, hook: &str, action: Value, server: &Server) {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let mut pod = pod(uid, "exec sleep 1000");
     pod["spec"]["containers"][0]["lifecycle"] = json!({hook: action});
     pod["spec"]["terminationGracePeriodSeconds"] = json!(30);
-    node.assign(1, true, std::slice::from_ref(&pod))
+    node.assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
     node.await_report(|_, status| status["phase"] == "Running")
@@ -25,61 +26,67 @@ async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
         "{:?}",
         server.paths
     );
-    let mut pod = deleted(pod);
+    let mut pod = marked_deleted(pod);
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
-    node.assign(1, false, &[pod]).await.unwrap();
+    node.assign_changes(LEADER_TERM, &[pod]).await.unwrap();
     node.await_report(|report, _| report.gone).await;
     assert_eq!(*server.paths.borrow(), ["/echo"]);
     assert!(node.notes.try_recv().is_err());
 }
 
-fn exec(server: &Server) -> Value {
+fn exec_action(server: &Server) -> Value {
     let url = format!("http://127.0.0.1:{}/echo", server.port);
     json!({"exec": {"command": ["curl", "--silent", "--noproxy", "*", url]}})
 }
 
-fn http(server: &Server) -> Value {
+fn http_action(server: &Server) -> Value {
     json!({"httpGet": {"host": "127.0.0.1", "port": server.port, "path": "/echo"}})
 }
 
+/// A `postStart` command has run when the pod is reported as running.
 #[actix_web::test]
 async fn hook_poststart_exec() {
     let server = Server::http().await;
-    run_and_delete("post-exec", "postStart", exec(&server), &server).await;
+    assert_hook_calls_server("post-exec", "postStart", exec_action(&server), &server).await;
 }
 
+/// A `postStart` HTTP request has arrived when the pod is reported as running.
 #[actix_web::test]
 async fn hook_poststart_http() {
     let server = Server::http().await;
-    run_and_delete("post-http", "postStart", http(&server), &server).await;
+    assert_hook_calls_server("post-http", "postStart", http_action(&server), &server).await;
 }
 
+/// A `preStop` command runs when the pod is deleted.
 #[actix_web::test]
 async fn hook_prestop_exec() {
     let server = Server::http().await;
-    run_and_delete("pre-exec", "preStop", exec(&server), &server).await;
+    assert_hook_calls_server("pre-exec", "preStop", exec_action(&server), &server).await;
 }
 
+/// A `preStop` HTTP request arrives before the deleted pod is gone.
 #[actix_web::test]
 async fn hook_prestop_http_and_prestop_reaches_server() {
     let server = Server::http().await;
-    run_and_delete("pre-http", "preStop", http(&server), &server).await;
+    assert_hook_calls_server("pre-http", "preStop", http_action(&server), &server).await;
 }
 
 #[actix_web::test]
 async fn a_container_whose_poststart_hook_fails_is_restarted() {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let mut pod = pod("post-fails", "exec sleep 1000");
     let hook = json!({"exec": {"command": ["sh", "-c", "echo no luck; exit 1"]}});
     pod["spec"]["containers"][0]["lifecycle"] = json!({"postStart": hook});
-    node.assign(1, true, std::slice::from_ref(&pod))
+    node.assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
     let has_restarted = |status: &Value| status["containerStatuses"][0]["restartCount"] == 1;
     node.await_report(|_, status| has_restarted(status)).await;
     let note = node.notes.recv().await.unwrap();
     assert_eq!(note.message, "PostStartHook failed: no luck\n");
-    node.assign(1, false, &[deleted(pod)]).await.unwrap();
+    node.assign_changes(LEADER_TERM, &[marked_deleted(pod)])
+        .await
+        .unwrap();
     node.await_report(|report, _| report.gone).await;
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::common::RuntimeDir;
 use crate::servers::Server;
-use crate::{Node, deleted, pod, start};
+use crate::{LEADER_TERM, Node, marked_deleted, pod, start_node};
 
 /// A pod whose container has this probe. The probe runs every second, and its failure threshold is 1.
 fn pod_with_probe(uid: &str, probe_field: &str, probe: Value) -> Value {
@@ -19,17 +19,19 @@ fn pod_with_probe(uid: &str, probe_field: &str, probe: Value) -> Value {
     pod
 }
 
-async fn run(node: &Node, pod: &Value) {
-    let all = std::slice::from_ref(pod);
-    node.assign(1, true, all).await.unwrap();
+async fn start_pod(node: &Node, pod: &Value) {
+    let pods = std::slice::from_ref(pod);
+    node.assign_all(LEADER_TERM, pods).await.unwrap();
 }
 
-async fn remove(node: &mut Node, pod: Value) {
-    node.assign(1, false, &[deleted(pod)]).await.unwrap();
+async fn remove_pod(node: &mut Node, pod: Value) {
+    node.assign_changes(LEADER_TERM, &[marked_deleted(pod)])
+        .await
+        .unwrap();
     node.await_report(|report, _| report.gone).await;
 }
 
-fn restarts(status: &Value) -> u64 {
+fn restart_count(status: &Value) -> u64 {
     status["containerStatuses"][0]["restartCount"]
         .as_u64()
         .unwrap()
@@ -45,12 +47,12 @@ fn is_ready(status: &Value) -> bool {
     ready["status"] == "True"
 }
 
-/// Runs a pod until its probe has had three results, and asserts that the pod is not restarted.
+/// Runs a pod with this liveness probe until `await_probes` returns, and asserts that the pod is not restarted.
 async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncFnOnce()) {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let pod = pod_with_probe(uid, "livenessProbe", probe);
-    run(&node, &pod).await;
+    start_pod(&node, &pod).await;
     node.await_report(|_, status| status["phase"] == "Running")
         .await;
     await_probes().await;
@@ -63,26 +65,28 @@ async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncF
         "a healthy pod sends no reports: {new_reports:?}"
     );
     assert!(node.notes.try_recv().is_err());
-    remove(&mut node, pod).await;
+    remove_pod(&mut node, pod).await;
 }
 
-/// Runs a pod until it was restarted, and returns its Events.
+/// Runs a pod with this liveness probe, calls `make_unhealthy`, and waits for a restart. Returns the pod's Events.
 async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce()) -> Vec<String> {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let pod = pod_with_probe(uid, "livenessProbe", probe);
-    run(&node, &pod).await;
+    start_pod(&node, &pod).await;
     node.await_report(|_, status| status["phase"] == "Running")
         .await;
     make_unhealthy().await;
-    let status = node.await_report(|_, status| restarts(status) == 1).await;
+    let status = node
+        .await_report(|_, status| restart_count(status) == 1)
+        .await;
     assert_eq!(status["phase"], "Running");
     let mut events = Vec::new();
     while events.len() < 2 {
         let event = node.notes.recv().await.unwrap();
         events.push(format!("{}: {}", event.reason, event.message));
     }
-    remove(&mut node, pod).await;
+    remove_pod(&mut node, pod).await;
     assert_eq!(
         events[1],
         "Killing: Container c failed liveness probe, will be restarted"
@@ -90,6 +94,7 @@ async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce
     events
 }
 
+/// A container whose HTTP liveness probe succeeds is not restarted.
 #[actix_web::test]
 async fn liveness_http_ok() {
     let server = Server::http().await;
@@ -100,6 +105,7 @@ async fn liveness_http_ok() {
     .await;
 }
 
+/// A TCP liveness probe succeeds while the port is open, even if the server answers with errors.
 #[actix_web::test]
 async fn liveness_tcp_ok() {
     let server = Server::http().await;
@@ -108,6 +114,7 @@ async fn liveness_tcp_ok() {
     assert_not_restarted("tcp-ok", probe, async || server.await_requests(3, "").await).await;
 }
 
+/// A container whose gRPC liveness probe succeeds is not restarted.
 #[actix_web::test]
 async fn liveness_grpc_ok() {
     let server = Server::grpc().await;
@@ -118,6 +125,7 @@ async fn liveness_grpc_ok() {
     .await;
 }
 
+/// A container whose liveness command succeeds is not restarted.
 #[actix_web::test]
 async fn liveness_exec_ok() {
     let server = Server::http().await;
@@ -129,6 +137,7 @@ async fn liveness_exec_ok() {
     .await;
 }
 
+/// A container is restarted when its HTTP liveness probe gets the status 500.
 #[actix_web::test]
 async fn liveness_http_restart() {
     let server = Server::http().await;
@@ -143,6 +152,7 @@ async fn liveness_http_restart() {
     assert_eq!(events.await[0], expected);
 }
 
+/// A container is restarted when its gRPC liveness probe fails, here because the server does not speak gRPC.
 #[actix_web::test]
 async fn liveness_grpc_restart() {
     let server = Server::http().await;
@@ -152,6 +162,7 @@ async fn liveness_grpc_restart() {
     assert!(events[0].starts_with(prefix), "{events:?}");
 }
 
+/// A container is restarted when its liveness command fails.
 #[actix_web::test]
 async fn liveness_exec_restart() {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -164,40 +175,42 @@ async fn liveness_exec_restart() {
     assert!(events[0].contains("No such file"), "{events:?}");
 }
 
+/// A pod becomes ready only after the initial delay. Then its readiness follows the probe, without a restart.
 #[actix_web::test]
 async fn readiness_initial_delay() {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port}, "initialDelaySeconds": 3});
     let pod = pod_with_probe("delay", "readinessProbe", probe);
     let started = tokio::time::Instant::now();
-    run(&node, &pod).await;
+    start_pod(&node, &pod).await;
     let status = node
         .await_report(|_, status| status["phase"] == "Running")
         .await;
     assert!(!is_ready(&status));
     let status = node.await_report(|_, status| is_ready(status)).await;
-    // The start time has a precision of one second.
+    // The container's start time has a precision of one second, so the delay of 3 s may be up to 1 s shorter.
     assert!(started.elapsed().as_secs() >= 2, "{:?}", started.elapsed());
-    assert_eq!(restarts(&status), 0);
+    assert_eq!(restart_count(&status), 0);
     server.status.set(503);
     node.await_report(|_, status| !is_ready(status)).await;
     server.status.set(200);
     let status = node.await_report(|_, status| is_ready(status)).await;
-    assert_eq!(restarts(&status), 0);
-    remove(&mut node, pod).await;
+    assert_eq!(restart_count(&status), 0);
+    remove_pod(&mut node, pod).await;
 }
 
+/// A pod whose readiness probe always fails is never ready, and is not restarted.
 #[actix_web::test]
 async fn readiness_fails() {
     let dir = RuntimeDir::new();
-    let mut node = start(dir.path());
+    let mut node = start_node(dir.path());
     let server = Server::http().await;
     server.status.set(404);
     let probe = json!({"httpGet": {"port": server.port, "path": "/ready"}});
     let pod = pod_with_probe("unready", "readinessProbe", probe);
-    run(&node, &pod).await;
+    start_pod(&node, &pod).await;
     let status = node
         .await_report(|_, status| status["phase"] == "Running")
         .await;
@@ -207,5 +220,5 @@ async fn readiness_fails() {
         node.reports.try_recv().is_err(),
         "the pod must neither become ready nor restart"
     );
-    remove(&mut node, pod).await;
+    remove_pod(&mut node, pod).await;
 }

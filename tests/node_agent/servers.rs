@@ -28,6 +28,7 @@ async fn listen() -> (Box<dyn Listener>, u16) {
 }
 
 impl Server {
+    /// An HTTP server that answers each request with `status` and an empty body.
     pub async fn http() -> Self {
         let (mut listener, port) = listen().await;
         let server = Self {
@@ -51,7 +52,7 @@ impl Server {
                 let answer = format!(
                     "HTTP/1.1 {status} x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
                 );
-                // A TCP probe has already disconnected.
+                // The write may fail, because a TCP probe disconnects at once.
                 let _ = stream.write_all(answer.as_bytes()).await;
             }
         });
@@ -70,18 +71,20 @@ impl Server {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let mut connection = h2::server::handshake(stream).await.unwrap();
-                while let Some(Ok((request, mut answer))) = connection.accept().await {
+                while let Some(Ok((request, mut responder))) = connection.accept().await {
                     shared
                         .paths
                         .borrow_mut()
                         .push(request.uri().path().to_owned());
+                    let end_of_stream = false;
                     let head = http::Response::builder()
                         .header("content-type", "application/grpc")
                         .body(())
                         .unwrap();
-                    let mut body = answer.send_response(head, false).unwrap();
+                    let mut body = responder.send_response(head, end_of_stream).unwrap();
+                    // An uncompressed gRPC message of two bytes, which encode `status: SERVING`.
                     let serving = Bytes::from_static(&[0, 0, 0, 0, 2, 8, 1]);
-                    body.send_data(serving, false).unwrap();
+                    body.send_data(serving, end_of_stream).unwrap();
                     let mut trailers = http::HeaderMap::new();
                     trailers.insert("grpc-status", http::HeaderValue::from_static("0"));
                     body.send_trailers(trailers).unwrap();
@@ -91,21 +94,21 @@ impl Server {
         server
     }
 
-    /// Waits until the server has received `times` requests for a path that ends with `path`.
-    pub async fn await_requests(&self, times: usize, path: &str) {
+    /// Waits until the server has received `count_wanted` requests for a path that ends with `suffix`.
+    pub async fn await_requests(&self, count_wanted: usize, suffix: &str) {
         let received = async {
             while self
                 .paths
                 .borrow()
                 .iter()
-                .filter(|requested| requested.ends_with(path))
+                .filter(|requested| requested.ends_with(suffix))
                 .count()
-                < times
+                < count_wanted
             {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         let received = tokio::time::timeout(TIMEOUT, received).await;
-        assert!(received.is_ok(), "{path}: {:?}", self.paths);
+        assert!(received.is_ok(), "{suffix}: {:?}", self.paths);
     }
 }

@@ -21,39 +21,41 @@ use crate::dev::{STEP_TIMEOUT, until};
 /// Pebble refuses to issue a certificate for this host.
 pub const REFUSED_HOST: &str = "refused.example.com";
 
-/// The two servers. They end when this is dropped.
+/// The ACME server and the DNS server. Dropping this value kills both.
 pub struct Pebble {
-    /// The URL for `--acme-server`.
+    /// The URL of the ACME directory, for `--acme-server`.
     pub directory: String,
-    /// The DNS server. It resolves every name to the same address.
+    /// The address of the DNS server. That server resolves every name to the same address.
     pub dns_address: SocketAddr,
-    files: TempDir,
+    temp_dir: TempDir,
     servers: [Child; 2],
 }
 
 impl Pebble {
-    /// Starts the servers at four free ports of one address. Pebble sends the challenges for all hosts to `challenge_address`.
-    /// `command` builds the command that runs a program.
+    /// Starts the servers. `addresses` are four free ports of one IP address: for ACME, for its management API, for
+    /// DNS, and for the DNS management API. Pebble sends the challenges for all hosts to `challenge_address`.
+    /// `new_command` builds the command that runs a program.
     pub fn start(
         addresses: [SocketAddr; 4],
         challenge_address: SocketAddr,
-        command: impl Fn(&str) -> Command,
+        new_command: impl Fn(&str) -> Command,
     ) -> Self {
-        let [server, management, dns_address, dns_management] = addresses;
-        let files = TempDir::new().unwrap();
-        write_certificates(files.path(), server.ip());
-        let file = |name: &str| files.path().join(name).display().to_string();
+        let [acme_address, management, dns_address, dns_management] = addresses;
+        let temp_dir = TempDir::new().unwrap();
+        write_certificates(temp_dir.path(), acme_address.ip());
+        let file = |name: &str| temp_dir.path().join(name).display().to_string();
         let settings = json!({"pebble": {
-            "listenAddress": server, "managementListenAddress": management,
+            "listenAddress": acme_address, "managementListenAddress": management,
             "certificate": file("server.crt"), "privateKey": file("server.key"),
             "httpPort": challenge_address.port(), "tlsPort": 443, "domainBlocklist": [REFUSED_HOST],
         }});
         fs::write(file("pebble.json"), settings.to_string()).unwrap();
-        let mut answers = [String::new(), String::new()];
-        answers[usize::from(challenge_address.is_ipv6())] = challenge_address.ip().to_string();
-        let mut name_server = command("pebble-challtestsrv");
-        name_server
-            .args(["-defaultIPv4", &answers[0], "-defaultIPv6", &answers[1]])
+        let mut default_ips = [String::new(), String::new()];
+        default_ips[usize::from(challenge_address.is_ipv6())] = challenge_address.ip().to_string();
+        let [ipv4, ipv6] = &default_ips;
+        let mut dns_server = new_command("pebble-challtestsrv");
+        dns_server
+            .args(["-defaultIPv4", ipv4, "-defaultIPv6", ipv6])
             .args([
                 "-dns01",
                 &dns_address.to_string(),
@@ -61,30 +63,31 @@ impl Pebble {
                 &dns_management.to_string(),
             ])
             .args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
-        let mut acme = command("pebble");
-        acme.args([
-            "-config",
-            &file("pebble.json"),
-            "-dnsserver",
-            &dns_address.to_string(),
-        ])
-        .env("PEBBLE_VA_NOSLEEP", "1");
+        let mut acme_server = new_command("pebble");
+        acme_server
+            .args([
+                "-config",
+                &file("pebble.json"),
+                "-dnsserver",
+                &dns_address.to_string(),
+            ])
+            .env("PEBBLE_VA_NOSLEEP", "1");
         let spawn = |mut command: Command| {
             let spawned = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
             spawned.expect("the package `pebble` is installed")
         };
         let pebble = Self {
-            directory: format!("https://{server}/dir"),
+            directory: format!("https://{acme_address}/dir"),
             dns_address,
-            servers: [name_server, acme].map(spawn),
-            files,
+            servers: [dns_server, acme_server].map(spawn),
+            temp_dir,
         };
         // Pebble generates a new CA at each start, and serves the CA's certificate. Wait until that certificate is
-        // served. An earlier ACME order would fail, and the next attempt would come only two minutes later.
-        let root = format!("https://{management}/roots/0");
+        // served. An ACME order before that time would fail, and the node would retry only two minutes later.
+        let ca_url = format!("https://{management}/roots/0");
         until("Pebble answers", STEP_TIMEOUT, || {
-            let mut curl = command("curl");
-            curl.args(["-sS", "-m", "5", "--noproxy", "*", &root]);
+            let mut curl = new_command("curl");
+            curl.args(["-sS", "-m", "5", "--noproxy", "*", &ca_url]);
             let output = curl
                 .args([
                     "--cacert",
@@ -102,19 +105,23 @@ impl Pebble {
 
     /// The file with the CA certificate that nodes must trust to connect to Pebble.
     pub fn server_ca_file(&self) -> String {
-        self.files.path().join("ca.crt").display().to_string()
+        self.temp_dir.path().join("ca.crt").display().to_string()
     }
 
     /// The file with the CA certificate of the certificates that Pebble issues.
     pub fn issuer_ca_file(&self) -> String {
-        self.files.path().join("issuer.crt").display().to_string()
+        self.temp_dir
+            .path()
+            .join("issuer.crt")
+            .display()
+            .to_string()
     }
 }
 
 impl Drop for Pebble {
     fn drop(&mut self) {
         for server in &mut self.servers {
-            // It may have ended already.
+            // The server may have ended already.
             let _ = server.kill();
             let _ = server.wait();
         }
@@ -122,7 +129,7 @@ impl Drop for Pebble {
 }
 
 /// Writes a CA certificate, and a server certificate for this address that the CA signed.
-fn write_certificates(files: &Path, address: IpAddr) {
+fn write_certificates(temp_dir: &Path, address: IpAddr) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // The server's certificate has the default name. If the CA had the same name, OpenSSL would treat the server's
@@ -133,7 +140,7 @@ fn write_certificates(files: &Path, address: IpAddr) {
     let key = KeyPair::generate().unwrap();
     let server = CertificateParams::new(vec![address.to_string()]).unwrap();
     let server = server.signed_by(&key, &authority).unwrap();
-    fs::write(files.join("ca.crt"), authority.pem()).unwrap();
-    fs::write(files.join("server.crt"), server.pem()).unwrap();
-    fs::write(files.join("server.key"), key.serialize_pem()).unwrap();
+    fs::write(temp_dir.join("ca.crt"), authority.pem()).unwrap();
+    fs::write(temp_dir.join("server.crt"), server.pem()).unwrap();
+    fs::write(temp_dir.join("server.key"), key.serialize_pem()).unwrap();
 }

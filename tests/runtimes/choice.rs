@@ -7,22 +7,23 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::node::{RuntimeKind, on_new_node};
-use crate::{in_pod, start};
+use crate::{container_in_pod, start};
 
 /// A command prefix that runs the program as a non-root user. That user can still use root's files and Docker's socket.
 const NOT_ROOT: &str = "unshare --map-user 1000 --map-group 1000";
+/// A command prefix that makes Docker unreachable.
 const NO_DOCKER: &str = "DOCKER_HOST=unix:///no/such/socket";
 /// The arguments for a node that finds no cluster.
 const NODE_ARGUMENTS: &str =
     "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
 
-/// Runs the program in a directory. `stop_at` is a text and a signal. When the program prints a line with that text,
-/// the program gets the signal. Returns the output up to that line.
+/// Runs `env ENV_PREFIX kagero ARGUMENTS` in a directory. When the program prints a line with `stop_text`, the program
+/// gets `stop_signal`. Returns the output up to that line.
 fn output_of(
     directory: &Path,
     env_prefix: &str,
     arguments: &str,
-    stop_at: (&str, Signal),
+    (stop_text, stop_signal): (&str, Signal),
 ) -> String {
     let mut program = Command::new("env")
         .args(env_prefix.split_whitespace())
@@ -36,8 +37,8 @@ fn output_of(
         .unwrap();
     let mut log = BufReader::new(program.stderr.take().unwrap());
     let mut printed = String::new();
-    while !printed.contains(stop_at.0) && log.read_line(&mut printed).unwrap() > 0 {}
-    kill_process(Pid::from_child(&program), stop_at.1).unwrap();
+    while !printed.contains(stop_text) && log.read_line(&mut printed).unwrap() > 0 {}
+    kill_process(Pid::from_child(&program), stop_signal).unwrap();
     program.wait().unwrap();
     printed
 }
@@ -78,8 +79,12 @@ async fn a_node_prefers_its_own_runtime_to_docker() {
 #[actix::test]
 async fn a_node_stays_with_docker_while_it_has_containers_there() {
     on_new_node(RuntimeKind::DockerBridge, async |runtime, node| {
-        start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
-        // The node recognises its Docker containers by this directory.
+        start(
+            runtime,
+            &container_in_pod(runtime, node, "exec sleep 1000").await,
+        )
+        .await;
+        // The test's containers are labelled with `scope`. A node with that run directory treats them as its own.
         let run_dir = node.path("run");
         let scope = run_dir.parent().unwrap();
         let printed = log_of_node("", scope, scope);
@@ -104,15 +109,16 @@ fn without_root_a_node_takes_docker_and_never_plain_processes() {
 }
 
 #[test]
-fn dev_takes_plain_processes_if_nothing_else_works_and_warns() {
+fn dev_warns_and_uses_plain_processes_if_no_other_runtime_works() {
     let directory = tempfile::tempdir().unwrap();
-    // A node that is stopped before it runs counts as killed, and `dev` would wait for its containers.
-    let (env_prefix, stop_at) = (format!("{NO_DOCKER} {NOT_ROOT}"), " leads");
+    // Stop only after the node leads. `dev` treats a node that is stopped earlier as killed, and would wait for that
+    // node's containers.
+    let (env_prefix, stop_text) = (format!("{NO_DOCKER} {NOT_ROOT}"), " leads");
     let printed = output_of(
         directory.path(),
         &env_prefix,
         "dev --nodes 1",
-        (stop_at, Signal::TERM),
+        (stop_text, Signal::TERM),
     );
     let reasons = ["no Docker engine answers", "needs root"];
     assert_contains(&printed, &["runtime: process, which does not isolate pods"]);

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kagero::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize};
 use kagero::env::runtime::ContainerRuntime;
 
-use crate::node::{RuntimeKind, Node};
+use crate::node::{Node, RuntimeKind};
 use crate::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
-use crate::{in_pod, next_attempt, start};
+use crate::{container_in_pod, next_attempt, start};
 
 with_each_runtime! {
     a_command_runs_in_a_container
@@ -16,17 +16,17 @@ with_each_runtime! {
     a_command_has_a_terminal_of_the_clients_size
     a_command_blocks_while_its_output_is_unread
     a_command_does_not_wait_for_its_background_processes
-    a_command_needs_a_container_that_runs
+    a_command_needs_a_running_container
 }
 
-fn script(text: &str) -> ExecSpec {
+fn shell_command(text: &str) -> ExecSpec {
     ExecSpec {
         command: [BUSYBOX, "sh", "-c", text].map(str::to_owned).to_vec(),
         ..ExecSpec::default()
     }
 }
 
-/// Reads a command's outputs up to its end.
+/// Reads until the command ends; returns its standard output, its standard error and its exit code.
 async fn read_to_end(exec: &mut Exec) -> (String, String, Result<i32, ExecError>) {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let read = async {
@@ -48,30 +48,32 @@ async fn read_to_end(exec: &mut Exec) -> (String, String, Result<i32, ExecError>
     (text(stdout), text(stderr), ended)
 }
 
-async fn run(
+/// Runs a shell script in the container `id`; returns the same as `read_to_end`.
+async fn exec_script(
     runtime: &dyn ContainerRuntime,
     id: &str,
     text: &str,
 ) -> (String, String, Result<i32, ExecError>) {
-    read_to_end(&mut runtime.exec(id, &script(text)).await.unwrap()).await
+    read_to_end(&mut runtime.exec(id, &shell_command(text)).await.unwrap()).await
 }
 
 async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &Node) {
-    let mut spec = in_pod(runtime, node, "exec sleep 1000").await;
+    let mut spec = container_in_pod(runtime, node, "exec sleep 1000").await;
     spec.user = Some("1000:2000".to_owned());
     spec.working_dir = Some("/proc".to_owned());
     let id = start(runtime, &spec).await;
     let text = "echo $GREETING; pwd; echo $(id -u) $(id -g); echo oh >&2; exit 7";
-    let (stdout, stderr, code) = run(runtime, &id, text).await;
+    let (stdout, stderr, code) = exec_script(runtime, &id, text).await;
     assert_eq!(stdout, "hello\n/proc\n1000 2000\n");
     assert_eq!((stderr, code), ("oh\n".to_owned(), Ok(7)));
-    let killed = run(runtime, &id, "kill -9 $$").await;
-    assert_eq!(killed.2, Ok(137), "128 + SIGKILL");
+    let (_, _, code) = exec_script(runtime, &id, "kill -9 $$").await;
+    assert_eq!(code, Ok(137), "128 + SIGKILL");
     let missing = ExecSpec {
         command: vec!["/does/not/exist".to_owned()],
         ..ExecSpec::default()
     };
     match runtime.exec(&id, &missing).await {
+        // Docker reports a missing command only in the command's output.
         Ok(mut exec) if node.kind.is_docker() => {
             let (stdout, _, code) = read_to_end(&mut exec).await;
             assert!(stdout.contains("/does/not/exist"), "{stdout}");
@@ -83,10 +85,14 @@ async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &No
 }
 
 async fn a_command_reads_until_its_input_is_closed(runtime: &dyn ContainerRuntime, node: &Node) {
-    let id = start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
+    let id = start(
+        runtime,
+        &container_in_pod(runtime, node, "exec sleep 1000").await,
+    )
+    .await;
     let spec = ExecSpec {
         stdin: true,
-        ..script("md5sum; echo end")
+        ..shell_command("md5sum; echo end")
     };
     let mut exec = runtime.exec(&id, &spec).await.unwrap();
     let stdin = exec.stdin.take().unwrap();
@@ -95,19 +101,23 @@ async fn a_command_reads_until_its_input_is_closed(runtime: &dyn ContainerRuntim
     }
     drop(stdin);
     let (stdout, _, code) = read_to_end(&mut exec).await;
-    // `head -c 4194304 /dev/zero | tr '\0' x | md5sum`
+    // The expected hash is the output of `head -c 4194304 /dev/zero | tr '\0' x | md5sum`
     assert_eq!(stdout, "44981362d3ba9b5bacaf017c2f29d355  -\nend\n");
     assert_eq!(code, Ok(0));
     // A command without input reads end-of-file at once.
-    assert_eq!(run(runtime, &id, "cat; echo end").await.0, "end\n");
+    assert_eq!(exec_script(runtime, &id, "cat; echo end").await.0, "end\n");
 }
 
 async fn a_command_has_a_terminal_of_the_clients_size(runtime: &dyn ContainerRuntime, node: &Node) {
-    let id = start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
+    let id = start(
+        runtime,
+        &container_in_pod(runtime, node, "exec sleep 1000").await,
+    )
+    .await;
     let spec = ExecSpec {
         stdin: true,
         terminal: true,
-        ..script("read word; stty size; echo $word $TERM; exit 4")
+        ..shell_command("read word; stty size; echo $word $TERM; exit 4")
     };
     let mut exec = runtime.exec(&id, &spec).await.unwrap();
     let size = TerminalSize {
@@ -126,18 +136,27 @@ async fn a_command_has_a_terminal_of_the_clients_size(runtime: &dyn ContainerRun
 
 /// Unread output of a command takes little memory, and the command ends when its client disconnects.
 async fn a_command_blocks_while_its_output_is_unread(runtime: &dyn ContainerRuntime, node: &Node) {
-    let id = start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
-    let exec = runtime.exec(&id, &script("exec yes >&1")).await.unwrap();
-    let filled = async {
+    let id = start(
+        runtime,
+        &container_in_pod(runtime, node, "exec sleep 1000").await,
+    )
+    .await;
+    let exec = runtime
+        .exec(&id, &shell_command("exec yes >&1"))
+        .await
+        .unwrap();
+    let until_output_is_full = async {
         while exec.output.len() < EXEC_PIECES_MAX {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, filled).await.unwrap();
+    tokio::time::timeout(TIMEOUT, until_output_is_full)
+        .await
+        .unwrap();
     drop(exec);
     if node.kind == RuntimeKind::Kagero {
         let await_exit = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
-        assert_eq!(run(runtime, &id, await_exit).await.0, "gone\n");
+        assert_eq!(exec_script(runtime, &id, await_exit).await.0, "gone\n");
     }
 }
 
@@ -145,22 +164,27 @@ async fn a_command_does_not_wait_for_its_background_processes(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let id = start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
-    let (stdout, _, code) = run(runtime, &id, "echo begun; sleep 1000 &").await;
+    let id = start(
+        runtime,
+        &container_in_pod(runtime, node, "exec sleep 1000").await,
+    )
+    .await;
+    let (stdout, _, code) = exec_script(runtime, &id, "echo begun; sleep 1000 &").await;
     assert_eq!((&*stdout, code), ("begun\n", Ok(0)));
 }
 
-async fn a_command_needs_a_container_that_runs(runtime: &dyn ContainerRuntime, node: &Node) {
-    let spec = in_pod(runtime, node, "exit 0").await;
+async fn a_command_needs_a_running_container(runtime: &dyn ContainerRuntime, node: &Node) {
+    let spec = container_in_pod(runtime, node, "exit 0").await;
     let id = start(runtime, &spec).await;
     wait_for_exit(runtime, &id).await;
     for id in [&id, "no.such.0"] {
-        let refused = runtime.exec(id, &script("true")).await;
+        let refused = runtime.exec(id, &shell_command("true")).await;
         assert!(
             matches!(refused, Err(ExecError::NotRunning(_))),
             "{refused:?}"
         );
     }
     let id = start(runtime, &next_attempt(spec, "exec sleep 1000")).await;
-    assert_eq!(run(runtime, &id, "true").await.2, Ok(0));
+    let (_, _, code) = exec_script(runtime, &id, "true").await;
+    assert_eq!(code, Ok(0));
 }

@@ -6,14 +6,14 @@ use kagero::agent::MountSource;
 use kagero::env::runtime::{ContainerRuntime, PullError, StartError};
 use serde_json::json;
 
-use crate::node::{RuntimeKind, Node};
+use crate::node::{Node, RuntimeKind};
 use crate::pods::{BUSYBOX, IMAGE, docker, import_image, mount};
 use crate::registry::DockerRegistry;
-use crate::{in_pod, run, start_error};
+use crate::{container_in_pod, run, start_error};
 
 with_each_runtime! {
     an_image_that_does_not_exist_is_reported
-    an_image_has_a_command_of_its_own
+    the_command_of_the_image_is_the_default
     a_private_image_needs_credentials
     the_files_of_an_image_can_be_mounted
 }
@@ -37,7 +37,7 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
     }
     assert_eq!(local_image, Ok(None));
     assert!(matches!(pulled, Err(PullError::NotFound(_))), "{pulled:?}");
-    let mut spec = in_pod(runtime, node, "").await;
+    let mut spec = container_in_pod(runtime, node, "").await;
     spec.image = image;
     let started = runtime.start_container(&spec).await;
     assert!(
@@ -54,8 +54,8 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
     assert!(runtime.list().await.unwrap().containers.is_empty());
 }
 
-async fn an_image_has_a_command_of_its_own(runtime: &dyn ContainerRuntime, node: &Node) {
-    let mut spec = in_pod(runtime, node, "").await;
+async fn the_command_of_the_image_is_the_default(runtime: &dyn ContainerRuntime, node: &Node) {
+    let mut spec = container_in_pod(runtime, node, "").await;
     spec.command.clear();
     spec.args = [BUSYBOX, "echo", "hello"].map(str::to_owned).to_vec();
     assert_eq!(
@@ -77,17 +77,18 @@ async fn an_image_has_a_command_of_its_own(runtime: &dyn ContainerRuntime, node:
 
 async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node: &Node) {
     // The user `ann` with the password `secret`.
-    const USERS: &str = "ann:$2b$05$kagerokagerokagerokagel/yCWJY3H9E3phd8udqMAMHBeMBvlju\n";
-    let users = node.path("users");
-    std::fs::write(&users, USERS).unwrap();
+    const HTPASSWD: &str = "ann:$2b$05$kagerokagerokagerokagel/yCWJY3H9E3phd8udqMAMHBeMBvlju\n";
+    let htpasswd_file = node.path("users");
+    std::fs::write(&htpasswd_file, HTPASSWD).unwrap();
     let registry = DockerRegistry::start_with(&format!(
         ", auth: {{htpasswd: {{realm: kagero, path: '{}'}}}}",
-        users.display()
+        htpasswd_file.display()
     ));
     let secret = |login: &str| json!({"auths": {&registry.address: {"auth": login}}}).to_string();
-    let (right, wrong) = (secret("YW5uOnNlY3JldA=="), secret("YW5uOndyb25n"));
+    // The logins are `ann:secret` and `ann:wrong`, in Base64.
+    let (right_secret, wrong_secret) = (secret("YW5uOnNlY3JldA=="), secret("YW5uOndyb25n"));
     let image = format!("{}/private:1", registry.address);
-    std::fs::write(node.path("config.json"), &right).unwrap();
+    std::fs::write(node.path("config.json"), &right_secret).unwrap();
     import_image();
     docker(&["tag", IMAGE, &image]);
     let mut push = Command::new("docker");
@@ -98,7 +99,7 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
     docker(&["rmi", &image]);
     assert!(pushed.status.success(), "{pushed:?}");
 
-    for secrets in [Vec::new(), vec![wrong.clone().into_bytes()]] {
+    for secrets in [Vec::new(), vec![wrong_secret.clone().into_bytes()]] {
         let pulled = runtime.pull_image(&image, &secrets).await;
         if node.kind == RuntimeKind::Process {
             // This runtime runs no images, so it contacts no registry.
@@ -114,7 +115,7 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
         );
     }
     let pulled = runtime
-        .pull_image(&image, &[right.into_bytes()])
+        .pull_image(&image, &[right_secret.into_bytes()])
         .await
         .unwrap();
     assert_eq!(runtime.find_image(&image).await, Ok(Some(pulled)));
@@ -124,7 +125,7 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
 async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, node: &Node) {
     let script = "cmp /bin/busybox /all/bin/busybox && cmp /bin/busybox /part/busybox && echo same
         touch /all/x 2>/dev/null || echo read-only";
-    let mut spec = in_pod(runtime, node, script).await;
+    let mut spec = container_in_pod(runtime, node, script).await;
     for (target, sub_path) in [("/all", ""), ("/part", "bin")] {
         let mut mount = mount("", target, sub_path);
         mount.source = MountSource::Image(IMAGE.to_owned());
@@ -135,7 +136,7 @@ async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, no
             "the process runtime has no images, so it cannot mount the files of {IMAGE}; use --runtime kagero"
         );
         assert_eq!(start_error(runtime, &spec).await, expected);
-    } else if node.kind.is_docker() && docker_is_old() {
+    } else if node.kind.is_docker() && docker_is_older_than_28() {
         let expected = "volumes of images need Docker 28 or newer; or use --runtime kagero";
         assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
@@ -143,8 +144,8 @@ async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, no
     }
 }
 
-/// Whether the Docker engine is older than version 28.
-fn docker_is_old() -> bool {
+/// Whether the Docker engine is too old to mount images.
+fn docker_is_older_than_28() -> bool {
     let version = docker(&["version", "--format", "{{.Server.Version}}"]);
     version.split('.').next().unwrap().parse::<u32>().unwrap() < 28
 }

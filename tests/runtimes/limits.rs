@@ -1,4 +1,4 @@
-//! Tests that Kagero's own runtime limits all pods of the machine together.
+//! Tests that Kagero's own runtime limits the total memory and the total number of processes of all pods.
 
 use std::fs;
 
@@ -13,17 +13,18 @@ fn read_number(files: &[&str]) -> u64 {
 #[actix::test]
 async fn pods_together_get_less_than_the_machine_has() {
     on_new_node(RuntimeKind::Kagero, async |_, _| {
-        let memory = read_number(&[
+        // The first path is that of cgroup v2, and the second that of cgroup v1.
+        let memory_limit = read_number(&[
             "/sys/fs/cgroup/kagero/memory.max",
             "/sys/fs/cgroup/memory/kagero/memory.limit_in_bytes",
         ]);
-        assert!(memory < kagero::env::machine::memory_total_bytes().unwrap());
-        let pids = read_number(&[
+        assert!(memory_limit < kagero::env::machine::memory_total_bytes().unwrap());
+        let pids_limit = read_number(&[
             "/sys/fs/cgroup/kagero/pids.max",
             "/sys/fs/cgroup/pids/kagero/pids.max",
         ]);
-        assert!(pids < read_number(&["/proc/sys/kernel/pid_max"]));
-        assert!(pids < read_number(&["/proc/sys/kernel/threads-max"]));
+        assert!(pids_limit < read_number(&["/proc/sys/kernel/pid_max"]));
+        assert!(pids_limit < read_number(&["/proc/sys/kernel/threads-max"]));
     })
     .await;
 }

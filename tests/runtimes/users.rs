@@ -3,7 +3,7 @@
 use kagero::agent::{PodUsers, SandboxSpec};
 use kagero::env::runtime::ContainerRuntime;
 
-use crate::node::{RuntimeKind, Node, on_new_node};
+use crate::node::{Node, RuntimeKind, on_new_node};
 use crate::{pods, run};
 
 with_each_runtime! {
@@ -11,7 +11,7 @@ with_each_runtime! {
 }
 
 #[actix::test]
-async fn another_oci_runtime_gives_no_pod_its_own_users() {
+async fn pods_get_no_user_namespace_with_another_oci_runtime() {
     let check = a_pod_that_needs_a_user_namespace_never_runs_without_one;
     on_new_node(RuntimeKind::Runc, check).await;
 }
@@ -22,14 +22,14 @@ async fn host_uid_of_root(
     node: &Node,
     users: PodUsers,
 ) -> Result<u32, String> {
-    let uid = format!("{}{users:?}", node.uid);
+    let pod_uid = format!("{}{users:?}", node.uid);
     let spec = SandboxSpec {
         users,
-        ..pods::sandbox(&uid)
+        ..pods::sandbox(&pod_uid)
     };
     let sandbox = runtime.start_sandbox(&spec).await;
     let sandbox = sandbox.map_err(|error| error.to_string())?;
-    let print_map = pods::container(&uid, &sandbox.id, "cat /proc/self/uid_map");
+    let print_map = pods::container(&pod_uid, &sandbox.id, "cat /proc/self/uid_map");
     let (_, map) = run(runtime, &print_map).await;
     Ok(map.split_whitespace().nth(1).unwrap().parse().unwrap())
 }
@@ -38,22 +38,32 @@ async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let root = async |users| host_uid_of_root(runtime, node, users).await;
-    let own = root(PodUsers::Own).await;
+    let root_uid_with = async |users| host_uid_of_root(runtime, node, users).await;
+    let own_uid = root_uid_with(PodUsers::Own).await;
     if node.kind == RuntimeKind::Kagero {
-        let (own, default_uid) = (own.unwrap(), root(PodUsers::default()).await.unwrap());
-        assert!(own.min(default_uid) >= 65_536, "{own}, {default_uid}");
-        assert!(own.abs_diff(default_uid) >= 65_536, "{own}, {default_uid}");
-        assert_eq!(root(PodUsers::Host).await, Ok(0));
+        let (own_uid, default_uid) = (
+            own_uid.unwrap(),
+            root_uid_with(PodUsers::default()).await.unwrap(),
+        );
+        // Each pod has its own range of 65,536 user ids, above the host's ids.
+        assert!(
+            own_uid.min(default_uid) >= 65_536,
+            "{own_uid}, {default_uid}"
+        );
+        assert!(
+            own_uid.abs_diff(default_uid) >= 65_536,
+            "{own_uid}, {default_uid}"
+        );
+        assert_eq!(root_uid_with(PodUsers::Host).await, Ok(0));
         return;
     }
-    let error = own.unwrap_err();
-    let reason = if node.kind == RuntimeKind::Runc {
-        assert_eq!(root(PodUsers::default()).await, Ok(0));
+    let error = own_uid.unwrap_err();
+    let expected_flag = if node.kind == RuntimeKind::Runc {
+        assert_eq!(root_uid_with(PodUsers::default()).await, Ok(0));
         "--oci-runtime"
     } else {
         "--runtime kagero"
     };
     assert!(error.contains("hostUsers: false"), "{error}");
-    assert!(error.contains(reason), "{error}");
+    assert!(error.contains(expected_flag), "{error}");
 }

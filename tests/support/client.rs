@@ -1,4 +1,4 @@
-//! Calls the application in the same process, without a connection.
+//! A client for tests of the API. It calls the actix-web application in the same process, without a connection.
 
 use std::pin::Pin;
 
@@ -17,10 +17,11 @@ use serde_json::{Value, json};
 
 use super::{Backend, state};
 
+/// The `Accept` header that asks for a table, as kubectl does.
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// An answer with its complete body.
+/// An HTTP response with its complete body.
 #[derive(Debug)]
 pub struct Answer {
     pub code: u16,
@@ -38,11 +39,12 @@ impl Answer {
         std::str::from_utf8(&self.body).unwrap()
     }
 
+    /// The value of a header; empty if the header is missing.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |v| v.to_str().unwrap())
     }
 
-    /// Asserts that the answer is a `Status` with this code and reason.
+    /// Asserts that the answer is a `Status` with this code and reason, and returns the `Status`.
     pub fn fails(&self, code: u16, reason: &str) -> Value {
         let body = self.json();
         assert_eq!(self.code, code, "{body}");
@@ -53,6 +55,7 @@ impl Answer {
     }
 }
 
+/// A short name for the type of the API's application.
 pub trait Api: Service<HttpRequest, Response = ServiceResponse<BoxBody>, Error = Error> {}
 
 impl<T> Api for T where T: Service<HttpRequest, Response = ServiceResponse<BoxBody>, Error = Error> {}
@@ -74,7 +77,7 @@ pub async fn get(api: &impl Api, uri: &str) -> Answer {
     send(api, TestRequest::get().uri(uri)).await
 }
 
-pub async fn get_as(api: &impl Api, uri: &str, accept: &'static str) -> Answer {
+pub async fn get_with_accept(api: &impl Api, uri: &str, accept: &'static str) -> Answer {
     send(
         api,
         TestRequest::get()
@@ -97,6 +100,7 @@ pub fn config_map(name: &str, labels: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "labels": labels}, "data": {"k": "v"}})
 }
 
+/// Starts a backend and its API, and creates the namespace `default`.
 pub async fn start() -> (Addr<Backend>, impl Api) {
     let backend = Backend::start_new();
     let api = init_service(kagero::http::app(state(&backend))).await;
@@ -107,8 +111,8 @@ pub async fn start() -> (Addr<Backend>, impl Api) {
     (backend, api)
 }
 
-/// Creates this many ConfigMaps `c-00000`, `c-00001`, … without HTTP.
-pub async fn fill(backend: &Addr<Backend>, count: usize) {
+/// Creates this many ConfigMaps `c-00000`, `c-00001`, … without HTTP. The label `n` alternates between 0 and 1.
+pub async fn create_config_maps(backend: &Addr<Backend>, count: usize) {
     let request = |number: usize| Request {
         resource: ResourceName::new("", "v1", "configmaps"),
         namespace: Some("default".into()),
@@ -130,6 +134,7 @@ pub async fn fill(backend: &Addr<Backend>, count: usize) {
     }
 }
 
+/// The names of the items in a list.
 pub fn names(list: &Value) -> Vec<String> {
     let items = list["items"].as_array().unwrap();
     let name = |item: &Value| item["metadata"]["name"].as_str().unwrap().to_owned();
@@ -137,13 +142,20 @@ pub fn names(list: &Value) -> Vec<String> {
 }
 
 /// An open watch, read line by line.
-pub struct Lines {
+pub struct WatchStream {
     pub body: BoxBody,
-    pub read: Vec<u8>,
+    /// Bytes that have arrived, but were not yet returned as a line.
+    pub buffer: Vec<u8>,
 }
 
-impl Lines {
-    pub async fn open(api: &impl Api, uri: &str, accept: &'static str) -> Self {
+impl WatchStream {
+    /// Opens a watch in the default format.
+    pub async fn open(api: &impl Api, uri: &str) -> Self {
+        Self::open_with_accept(api, uri, "").await
+    }
+
+    /// Opens a watch with this `Accept` header.
+    pub async fn open_with_accept(api: &impl Api, uri: &str, accept: &'static str) -> Self {
         let request = TestRequest::get()
             .uri(uri)
             .insert_header(("accept", accept));
@@ -151,15 +163,15 @@ impl Lines {
         assert_eq!(response.status(), 200);
         Self {
             body: response.into_body(),
-            read: Vec::new(),
+            buffer: Vec::new(),
         }
     }
 
     /// Reads the next line; `None` at the end.
     pub async fn next(&mut self) -> Option<Value> {
         loop {
-            if let Some(end) = self.read.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.read.drain(..=end).collect();
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).unwrap());
             }
             let body = &mut self.body;
@@ -168,7 +180,7 @@ impl Lines {
             let piece = tokio::time::timeout(timeout, piece)
                 .await
                 .expect("the watch should send a line or end in time");
-            self.read.extend_from_slice(&piece?.unwrap());
+            self.buffer.extend_from_slice(&piece?.unwrap());
         }
     }
 
@@ -186,6 +198,7 @@ impl Lines {
     }
 }
 
+/// An expected result of [`WatchStream::event`].
 pub fn event(event_type: &str, name: &str) -> (String, String) {
     (event_type.to_owned(), name.to_owned())
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+/// The path of CustomResourceDefinitions.
 pub const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 pub const CRON_TABS: &str = "/apis/stable.example.com/v1/namespaces/default/crontabs";
 
@@ -59,7 +60,7 @@ pub fn definition(schema: &Value) -> Value {
     })
 }
 
-/// A CronTab.
+/// A CronTab with a valid `cronSpec`. The fields of `spec` are added to its spec.
 pub fn cron_tab(name: &str, spec: &Value) -> Value {
     let mut object = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": name},
         "spec": {"cronSpec": "* * * * */5"}});

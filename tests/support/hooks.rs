@@ -1,5 +1,5 @@
-//! [`Hooks`]: a webhook server with its own CA, which only its webhook configurations trust. This file also has the
-//! webhook configurations of Kubernetes' own tests.
+//! [`WebhookServer`]: an HTTPS server for webhooks, with its own CA. This file also has the webhooks that Kubernetes'
+//! conformance tests use.
 
 #![allow(dead_code, reason = "each suite uses a part of it")]
 
@@ -40,31 +40,31 @@ type RequestLog = Rc<RefCell<Vec<(String, Value)>>>;
 /// Computes the response to a request, from its path and body.
 type Responder = Rc<dyn Fn(&str, &Value) -> Value>;
 
-/// A running server. `/hang` never answers, `/endless` never ends, and `/elsewhere` redirects.
-pub struct Hooks {
+/// A running server. `/hang` never answers, `/endless` sends an overlong body, and `/elsewhere` redirects.
+pub struct WebhookServer {
     port: u16,
     ca_bundle: String,
     pub requests: RequestLog,
 }
 
-impl Hooks {
+impl WebhookServer {
     /// Starts a server that answers with JSON.
-    pub async fn start(answer: impl Fn(&str, &Value) -> Value + 'static) -> Self {
-        let (tls, ca_bundle) = certificate(WebPkiClientVerifier::no_client_auth());
+    pub async fn start(responder: impl Fn(&str, &Value) -> Value + 'static) -> Self {
+        let (tls, ca_bundle) = server_tls_config(WebPkiClientVerifier::no_client_auth());
         let acceptor = TlsAcceptor::from(Arc::new(tls));
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (requests, answer): (RequestLog, Responder) = (Rc::default(), Rc::new(answer));
+        let (requests, responder): (RequestLog, Responder) = (Rc::default(), Rc::new(responder));
         let log = requests.clone();
         actix_rt::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, log, answer) = (acceptor.clone(), log.clone(), answer.clone());
+                let (acceptor, log, responder) = (acceptor.clone(), log.clone(), responder.clone());
                 actix_rt::spawn(async move {
                     // The handshake fails with clients that do not trust the certificate.
                     let Ok(stream) = acceptor.accept(stream).await else {
                         return;
                     };
-                    let serve = service_fn(|request| respond(request, &log, &answer));
+                    let serve = service_fn(|request| respond(request, &log, &responder));
                     let builder = hyper::server::conn::http1::Builder::new();
                     let _ = builder.serve_connection(TokioIo::new(stream), serve).await;
                 });
@@ -78,13 +78,14 @@ impl Hooks {
     }
 
     /// A `clientConfig` that calls this path of the server.
-    pub fn at(&self, path: &str) -> Value {
+    pub fn client_config(&self, path: &str) -> Value {
         let url = format!("https://127.0.0.1:{}{path}", self.port);
         json!({"url": url, "caBundle": self.ca_bundle})
     }
 
-    /// Like `at`, but the call goes through a Service. Also returns the target port that the Service must use.
-    pub fn behind(&self, service: &str, path: &str) -> (Value, u16) {
+    /// Like `client_config`, but the call goes through a Service. Also returns the target port that the Service must
+    /// use.
+    pub fn service_client_config(&self, service: &str, path: &str) -> (Value, u16) {
         let service = json!({"namespace": "default", "name": service, "path": path});
         let config = json!({"service": service, "caBundle": self.ca_bundle});
         (config, self.port)
@@ -100,7 +101,7 @@ impl Hooks {
 async fn respond(
     request: Request<Incoming>,
     log: &RequestLog,
-    answer: &Responder,
+    responder: &Responder,
 ) -> hyper::Result<Response<Full<Bytes>>> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await?.to_bytes();
@@ -119,13 +120,15 @@ async fn respond(
         }
         _ => {}
     }
-    let text = answer(&path, &body).to_string();
+    let text = responder(&path, &body).to_string();
     Ok(Response::new(Full::new(text.into())))
 }
 
 /// A TLS configuration with a certificate for this machine and for Services, and the CA certificate that signed it.
-/// `clients` verifies client certificates.
-pub fn certificate(clients: Arc<dyn ClientCertVerifier>) -> (rustls::ServerConfig, String) {
+/// `client_verifier` verifies client certificates.
+pub fn server_tls_config(
+    client_verifier: Arc<dyn ClientCertVerifier>,
+) -> (rustls::ServerConfig, String) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let name = &mut authority.distinguished_name;
@@ -139,7 +142,7 @@ pub fn certificate(clients: Arc<dyn ClientCertVerifier>) -> (rustls::ServerConfi
     let tls = rustls::ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
-        .with_client_cert_verifier(clients)
+        .with_client_cert_verifier(client_verifier)
         .with_single_cert(vec![server.der().clone()], key)
         .unwrap();
     (tls, STANDARD.encode(authority.pem()))
@@ -158,12 +161,12 @@ fn add_operation(path: &str, value: Value) -> Value {
     json!({"op": "add", "path": path, "value": value})
 }
 
-/// Adds the key `next` to the data of a ConfigMap if it has the key `before`.
-fn stage(object: &Value, before: &str, next: &str) -> Value {
-    let is_due = object["data"][before] == "yes" && object["data"][next].is_null();
+/// Adds `new_key` to the data of a ConfigMap, if the data has `required_key`.
+fn add_stage_key(object: &Value, required_key: &str, new_key: &str) -> Value {
+    let should_add = object["data"][required_key] == "yes" && object["data"][new_key].is_null();
     allow_with_patch(
-        is_due
-            .then(|| add_operation(&format!("/data/{next}"), json!("yes")))
+        should_add
+            .then(|| add_operation(&format!("/data/{new_key}"), json!("yes")))
             .into_iter()
             .collect(),
     )
@@ -172,14 +175,14 @@ fn stage(object: &Value, before: &str, next: &str) -> Value {
 /// Answers like Kubernetes' own test webhook, depending on the path.
 fn review_response(path: &str, review: &Value) -> Value {
     let request = &review["request"];
-    let (object, before) = (&request["object"], &request["oldObject"]);
-    let is_bad = |object: &Value| {
+    let (object, old_object) = (&request["object"], &request["oldObject"]);
+    let is_disallowed = |object: &Value| {
         object["data"]["webhook-e2e-test"] == "webhook-disallow"
             || object["metadata"]["labels"]["webhook-e2e-test"] == "webhook-disallow"
     };
     let mut response = match path {
-        "/stage-1" => stage(object, "mutation-start", "mutation-stage-1"),
-        "/stage-2" => stage(object, "mutation-stage-1", "mutation-stage-2"),
+        "/stage-1" => add_stage_key(object, "mutation-start", "mutation-stage-1"),
+        "/stage-2" => add_stage_key(object, "mutation-stage-1", "mutation-stage-2"),
         "/add-init" => allow_with_patch(vec![add_operation(
             "/spec/initContainers",
             json!([{"name": "added", "image": "i"}]),
@@ -192,7 +195,7 @@ fn review_response(path: &str, review: &Value) -> Value {
             json!({"allowed": false, "status": {"message": "attaching to pod 'p' is not allowed"}})
         }
         "/lie" => json!({"allowed": true, "uid": "of another question"}),
-        _ if is_bad(object) || object.is_null() && is_bad(before) => {
+        _ if is_disallowed(object) || object.is_null() && is_disallowed(old_object) => {
             json!({"allowed": false, "status": {"message": "it contains unwanted data", "code": 403}})
         }
         _ => json!({"allowed": true}),
@@ -203,9 +206,9 @@ fn review_response(path: &str, review: &Value) -> Value {
     json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
 }
 
-/// A server of Kubernetes' own test webhooks.
-pub async fn hooks() -> Hooks {
-    Hooks::start(review_response).await
+/// Starts a server that answers like the webhook of Kubernetes' conformance tests.
+pub async fn start_webhook_server() -> WebhookServer {
+    WebhookServer::start(review_response).await
 }
 
 /// A webhook for all versions of one resource.
@@ -220,21 +223,25 @@ pub fn config_map_hook(config: Value) -> Value {
     hook(config, json!(["CREATE", "UPDATE"]), "", "configmaps")
 }
 
-pub async fn configure(api: &impl Api, uri: &str, name: &str, hooks: Value) -> Answer {
+/// Creates a webhook configuration with these webhooks. `uri` is [`MUTATING`] or [`VALIDATING`].
+pub async fn register_hooks(api: &impl Api, uri: &str, name: &str, hooks: Value) -> Answer {
     let metadata = json!({"name": name, "labels": {"test": "yes"}});
     let answer = post(api, uri, &json!({"metadata": metadata, "webhooks": hooks})).await;
     assert_eq!(answer.code, 201, "{}", answer.text());
     answer
 }
 
+/// A ConfigMap with this data.
 pub fn map(name: &str, data: Value) -> Value {
     json!({"metadata": {"name": name}, "data": data})
 }
 
+/// A ConfigMap that the test webhooks allow, and that `/stage-1` changes.
 pub fn allowed_map(name: &str) -> Value {
     map(name, json!({"mutation-start": "yes"}))
 }
 
+/// A ConfigMap that the validating test webhook denies.
 pub fn denied_map(name: &str) -> Value {
     map(name, json!({"webhook-e2e-test": "webhook-disallow"}))
 }

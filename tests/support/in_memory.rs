@@ -22,14 +22,14 @@ use crate::support::{self, Backend};
 pub const PIPE_BYTES: usize = 64 * 1024;
 
 /// A listener whose connections come from a channel.
-struct InMemory(mpsc::Receiver<DuplexStream>);
+struct ChannelListener(mpsc::Receiver<DuplexStream>);
 
 fn dummy_address() -> SocketAddr {
     "[::1]:1".parse().unwrap()
 }
 
 #[async_trait(?Send)]
-impl Listener for InMemory {
+impl Listener for ChannelListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(dummy_address())
     }
@@ -44,7 +44,7 @@ impl Listener for InMemory {
 
 /// A running server, and the channel for new connections.
 pub struct Server {
-    connect: mpsc::Sender<DuplexStream>,
+    new_connections: mpsc::Sender<DuplexStream>,
     pub backend: Addr<Backend>,
 }
 
@@ -60,7 +60,7 @@ impl Server {
         Self::start_with(connections_max, clock)
     }
 
-    /// Starts a server with this clock.
+    /// Starts a server with this connection limit and this clock.
     pub fn start_with(connections_max: usize, clock: Rc<dyn Clock>) -> Self {
         let backend = Backend::start_new();
         let state = State {
@@ -68,22 +68,25 @@ impl Server {
             clock,
             ..support::state(&backend)
         };
-        let (connect, connections) = mpsc::channel(8);
-        let listener = Box::new(InMemory(connections));
+        let (new_connections, connections) = mpsc::channel(8);
+        let listener = Box::new(ChannelListener(connections));
         actix_rt::spawn(kagero::http::serve(listener, state));
-        Self { connect, backend }
+        Self {
+            new_connections,
+            backend,
+        }
     }
 
-    /// Opens a connection.
+    /// Opens a connection, and returns the client's end as a stream of bytes.
     pub async fn stream(&self) -> DuplexStream {
         let (client_end, server_end) = duplex(PIPE_BYTES);
-        self.connect.send(server_end).await.unwrap();
+        self.new_connections.send(server_end).await.unwrap();
         client_end
     }
 
     /// Waits until the server has accepted all connections.
     pub async fn await_accepted(&self) {
-        while self.connect.capacity() < self.connect.max_capacity() {
+        while self.new_connections.capacity() < self.new_connections.max_capacity() {
             tokio::task::yield_now().await;
         }
     }

@@ -16,15 +16,15 @@ use super::{Backend, serve};
 /// Time limit of a command.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// All kubectl versions to test with.
-pub fn programs() -> Vec<PathBuf> {
+/// The paths of all kubectl versions to test with.
+pub fn kubectl_programs() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut in_path = std::env::split_paths(&path).map(|dir| dir.join("kubectl"));
-    let default_program = in_path.find_map(|program| program.canonicalize().ok());
+    let mut path_candidates = std::env::split_paths(&path).map(|dir| dir.join("kubectl"));
+    let default_program = path_candidates.find_map(|program| program.canonicalize().ok());
     let default_program = default_program.expect("these tests need kubectl in PATH");
-    let siblings =
+    let candidates =
         ["kubectl.1.28", "kubectl.1.33"].map(|name| default_program.with_file_name(name));
-    let versioned: Vec<PathBuf> = siblings
+    let versioned: Vec<PathBuf> = candidates
         .into_iter()
         .filter(|program| program.exists())
         .collect();
@@ -46,33 +46,37 @@ pub struct Kubectl {
 #[derive(Debug)]
 pub struct CommandResult {
     command: String,
-    pub ok: bool,
-    pub out: String,
-    pub err: String,
+    pub success: bool,
+    pub stdout: String,
+    pub stderr: String,
 }
 
 impl CommandResult {
+    /// Asserts that the command succeeded; returns its standard output.
     pub fn succeeds(self) -> String {
-        assert!(self.ok, "{self:#?}");
-        self.out
+        assert!(self.success, "{self:#?}");
+        self.stdout
     }
 
+    /// Asserts that the command failed; returns its standard error.
     pub fn fails(self) -> String {
-        assert!(!self.ok, "{self:#?}");
-        self.err
+        assert!(!self.success, "{self:#?}");
+        self.stderr
     }
 
+    /// Asserts that the command succeeded and printed this text; returns its standard output.
     #[track_caller]
     pub fn prints(self, text: &str) -> String {
         assert!(
-            self.ok && self.out.contains(text),
+            self.success && self.stdout.contains(text),
             "{text:?} is missing in {self:#?}"
         );
-        self.out
+        self.stdout
     }
 }
 
 impl Kubectl {
+    /// Starts an API server for this kubectl program, and creates the namespace `default`.
     pub async fn new(program: &Path) -> Self {
         let backend = Backend::start_new();
         let address = serve(&backend).await;
@@ -87,6 +91,7 @@ impl Kubectl {
         kubectl
     }
 
+    /// The path of a file in kubectl's home directory, which is also its working directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
@@ -110,12 +115,12 @@ impl Kubectl {
 
     /// Runs a command line, split at spaces.
     pub async fn run(&self, line: &str) -> CommandResult {
-        self.pipe(&line.split_whitespace().collect::<Vec<_>>(), "")
+        self.run_with_input(&line.split_whitespace().collect::<Vec<_>>(), "")
             .await
     }
 
     /// Runs a command with this standard input.
-    pub async fn pipe(&self, arguments: &[&str], input: &str) -> CommandResult {
+    pub async fn run_with_input(&self, arguments: &[&str], input: &str) -> CommandResult {
         let mut child = self.command(arguments).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
         // A kubectl that reads no input may have ended already.
@@ -128,24 +133,24 @@ impl Kubectl {
             .unwrap();
         CommandResult {
             command,
-            ok: output.status.success(),
-            out: String::from_utf8(output.stdout).unwrap(),
-            err: String::from_utf8(output.stderr).unwrap(),
+            success: output.status.success(),
+            stdout: String::from_utf8(output.stdout).unwrap(),
+            stderr: String::from_utf8(output.stderr).unwrap(),
         }
     }
 
     pub async fn apply(&self, manifest: &Value) -> CommandResult {
-        self.pipe(&["apply", "-f", "-"], &manifest.to_string())
+        self.run_with_input(&["apply", "-f", "-"], &manifest.to_string())
             .await
     }
 
-    pub async fn get(&self, what: &str) -> Value {
-        let out = self.run(&format!("get {what} -o json")).await.succeeds();
-        serde_json::from_str(&out).unwrap()
+    pub async fn get(&self, object: &str) -> Value {
+        let stdout = self.run(&format!("get {object} -o json")).await.succeeds();
+        serde_json::from_str(&stdout).unwrap()
     }
 
     /// Writes a status, as a controller or a node would.
-    pub async fn set_status(&self, what: &str, status: &Value) {
+    pub async fn set_status(&self, object: &str, status: &Value) {
         let patch = json!({"status": status}).to_string();
         let mut arguments: Vec<&str> = vec![
             "patch",
@@ -154,28 +159,28 @@ impl Kubectl {
             "-p",
             &patch,
         ];
-        arguments.extend(what.split_whitespace());
-        self.pipe(&arguments, "").await.succeeds();
+        arguments.extend(object.split_whitespace());
+        self.run_with_input(&arguments, "").await.succeeds();
     }
 
     /// Starts a command whose output is read line by line.
-    pub fn start(&self, line: &str) -> Running {
+    pub fn start(&self, line: &str) -> RunningKubectl {
         let mut child = self
             .command(&line.split_whitespace().collect::<Vec<_>>())
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        Running { child, lines }
+        RunningKubectl { child, lines }
     }
 }
 
-/// A running kubectl, which is killed when this is dropped.
-pub struct Running {
+/// A running kubectl, which is killed when this value is dropped.
+pub struct RunningKubectl {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Running {
+impl RunningKubectl {
     /// Reads until a line contains this text.
     pub async fn await_line(&mut self, text: &str) -> String {
         let mut skipped = Vec::new();

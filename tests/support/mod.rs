@@ -18,8 +18,9 @@ use bytes::Bytes;
 use kagero::actors::api::admission::Admission;
 use kagero::actors::api::webhooks::Webhooks;
 use kagero::actors::protocol::messages::{
-    ClusterStatus, Consult, DescribeCluster, LogStream, MeasureCluster, MemberStatus, OpenLog,
-    Read, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, Subscription, WATCH_BATCHES_MAX, Watch,
+    ClusterStatus, DescribeCluster, GetView, GetWebhookCalls, LogStream, MeasureCluster,
+    MemberStatus, OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, Subscription,
+    WATCH_BATCHES_MAX, Watch,
 };
 use kagero::actors::protocol::streams::{OpenStream, StreamTarget};
 use kagero::env::clock::{Clock, SystemClock};
@@ -28,12 +29,12 @@ use kagero::env::exec::{Exec, ExecOutput};
 use kagero::env::network::{BoxStream, Listener, Network, Remote};
 use kagero::env::signer::Signer;
 use kagero::env::tcp::Tcp;
-use kagero::env::workers::Workers;
+use kagero::env::workers::WorkerThreads;
 use kagero::http::State;
-use kagero::resource::cache::usage::{ClusterUsage, NodeUsage, Used};
+use kagero::resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
 use kagero::resource::outside::Question;
 use kagero::resource::plan::{plan, questions};
-use kagero::resource::{Plan, PodSecurity, Reply, Request, Stamp, Status};
+use kagero::resource::{Plan, PlanInputs, PodSecurity, Reply, Request, Status};
 use kagero::store::{Command, Event, Outcome, ProposalId, Revision, Store, View};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -41,13 +42,16 @@ use tokio::sync::mpsc;
 /// A single node without consensus.
 pub struct Backend {
     store: Store,
+    /// The number of the last proposal.
     sequence: u64,
     clock: SystemClock,
     entropy: Entropy,
     history: Vec<Event>,
     /// Watches from before this revision get 410 Gone.
     history_starts_after: Revision,
+    /// The key prefix and the channel of each watch.
     watchers: Vec<(String, mpsc::Sender<Arc<Vec<Event>>>)>,
+    /// The pieces of each container log, by `namespace/pod/container`.
     logs: BTreeMap<String, Vec<Bytes>>,
     /// The senders of followed logs. If this is `Some`, followed logs stay open, without more output.
     open_logs: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
@@ -103,7 +107,7 @@ impl Backend {
     }
 
     fn write(&mut self, request: &Request) -> Result<Reply, Status> {
-        let mut stamp = Stamp {
+        let mut inputs = PlanInputs {
             now: self.clock.wall(),
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
@@ -112,7 +116,7 @@ impl Backend {
             transactions,
             reply,
             ..
-        } = plan(&self.store.view(), request, &mut stamp)?;
+        } = plan(&self.store.view(), request, &mut inputs)?;
         for transaction in transactions {
             self.sequence += 1;
             let applied = self.store.apply(&Command {
@@ -136,6 +140,7 @@ impl Backend {
         self.watchers.retain(|(prefix, watcher)| {
             let matching = events.iter().filter(|e| e.key.starts_with(prefix.as_str()));
             let matching: Vec<Event> = matching.cloned().collect();
+            // Drop a watcher whose channel is closed or full.
             matching.is_empty() && !watcher.is_closed()
                 || watcher.try_send(Arc::new(matching)).is_ok()
         });
@@ -155,24 +160,28 @@ impl Handler<Submit> for Backend {
     }
 }
 
-impl Handler<Consult> for Backend {
+impl Handler<GetWebhookCalls> for Backend {
     type Result = Result<(Vec<Question>, View), Status>;
 
-    fn handle(&mut self, Consult(request, _): Consult, _: &mut Self::Context) -> Self::Result {
-        let mut stamp = Stamp {
+    fn handle(
+        &mut self,
+        GetWebhookCalls(request, _): GetWebhookCalls,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let mut inputs = PlanInputs {
             now: self.clock.wall(),
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
         };
         let view = self.store.view();
-        Ok((questions(&view, &request, &mut stamp)?, view))
+        Ok((questions(&view, &request, &mut inputs)?, view))
     }
 }
 
-impl Handler<Read> for Backend {
+impl Handler<GetView> for Backend {
     type Result = Result<View, Status>;
 
-    fn handle(&mut self, _: Read, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetView, _: &mut Self::Context) -> Self::Result {
         Ok(self.store.view())
     }
 }
@@ -234,14 +243,14 @@ impl Handler<KeepLogsOpen> for Backend {
 }
 
 /// This backend has no containers (`e2e_streams` tests with real ones). Instead, each port of a pod is an HTTP server
-/// that echoes the request. High ports are forwarded to this machine.
+/// that echoes the request. Ports from [`HOST_PORTS_MIN`] on are forwarded to this machine.
 impl Handler<OpenStream> for Backend {
     type Result = Result<Exec, Status>;
 
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
         match open.target {
-            StreamTarget::Port(port @ HOST_PORTS_MIN..) => Ok(bridge(port)),
-            StreamTarget::Port(port) if port != CLOSED_PORT => Ok(echo(open.pod, port)),
+            StreamTarget::Port(port @ HOST_PORTS_MIN..) => Ok(forward_to_host_port(port)),
+            StreamTarget::Port(port) if port != CLOSED_PORT => Ok(echo_server(open.pod, port)),
             target => Err(Status::internal(format!("{target:?} of {}", open.pod))),
         }
     }
@@ -254,7 +263,7 @@ pub const CLOSED_PORT: u16 = 1;
 const HOST_PORTS_MIN: u16 = 10_000;
 
 /// Connects to a port of this machine.
-fn bridge(port: u16) -> Exec {
+fn forward_to_host_port(port: u16) -> Exec {
     let (stdin, mut input) = mpsc::channel::<Bytes>(1);
     let (output_sender, output) = mpsc::channel(1);
     actix_rt::spawn(async move {
@@ -283,26 +292,26 @@ fn bridge(port: u16) -> Exec {
     }
 }
 
-/// A web page that contains `POD:PORT METHOD PATH BODY` and a link.
-fn echo(pod: String, port: u16) -> Exec {
+/// Answers one HTTP request with a page that contains `POD:PORT METHOD PATH BODY` and a link.
+fn echo_server(pod: String, port: u16) -> Exec {
     let (stdin, mut input) = mpsc::channel::<Bytes>(1);
     let (output_sender, output) = mpsc::channel(1);
     actix_rt::spawn(async move {
         let mut request = Vec::new();
         let text = loop {
             request.extend(input.recv().await.unwrap());
-            // The request is not text, so it is TLS, which no test uses here.
+            // A request that is not text is a TLS handshake. This server has no TLS, so it closes the connection.
             let Ok(text) = String::from_utf8(request.clone()) else {
                 return;
             };
-            let body = text.split_once("\r\n\r\n").map(|(_, body)| body.len());
-            let length = text.to_lowercase();
-            let length = length
+            let received_length = text.split_once("\r\n\r\n").map(|(_, body)| body.len());
+            let lowercase = text.to_lowercase();
+            let content_length = lowercase
                 .split_once("content-length: ")
                 .map_or(0, |(_, rest)| {
                     rest.split("\r\n").next().unwrap().parse().unwrap()
                 });
-            if body == Some(length) {
+            if received_length == Some(content_length) {
                 break text;
             }
         };
@@ -333,12 +342,12 @@ fn echo(pod: String, port: u16) -> Exec {
     }
 }
 
-/// Reports one node with one pod on it, each with half a CPU and 64 MiB in use.
+/// Reports the node `n1` with all pods on it. The node and each pod use half a CPU and 64 MiB.
 impl Handler<MeasureCluster> for Backend {
     type Result = Result<ClusterUsage, Status>;
 
     fn handle(&mut self, _: MeasureCluster, _: &mut Self::Context) -> Self::Result {
-        let used = Used {
+        let used = ResourceUsage {
             cpu_nanos: 500_000_000,
             memory_bytes: 64 << 20,
         };
@@ -349,7 +358,7 @@ impl Handler<MeasureCluster> for Backend {
             Some((uid, BTreeMap::from([("c".to_owned(), used)])))
         });
         let usage = NodeUsage {
-            at_ms: 1_767_225_600_000,
+            at_ms: 1_767_225_600_000, // 2026-01-01T00:00:00Z
             window_ms: 15_000,
             machine: Some(used),
             pods: pods.collect(),
@@ -445,7 +454,7 @@ impl Handler<SetLog> for Backend {
 
 /// The state of the API's application, for this backend.
 pub fn state(backend: &Addr<Backend>) -> State {
-    let (clock, workers) = (Rc::new(SystemClock::new()), Workers::with_threads());
+    let (clock, workers) = (Rc::new(SystemClock::new()), WorkerThreads::with_threads());
     let streams = backend.clone().recipient();
     let webhooks = Webhooks::new(Rc::new(Tcp), streams, workers.clone());
     State {
@@ -457,7 +466,7 @@ pub fn state(backend: &Addr<Backend>) -> State {
             clock.clone(),
             Entropy::from_seed(3),
         ),
-        read: backend.clone().recipient(),
+        get_view: backend.clone().recipient(),
         watch: backend.clone().recipient(),
         logs: backend.clone().recipient(),
         streams: backend.clone().recipient(),
@@ -467,7 +476,7 @@ pub fn state(backend: &Addr<Backend>) -> State {
         registry: prometheus::Registry::new(),
         clock,
         entropy: Entropy::from_seed(2),
-        newest: Rc::new(|| None),
+        newest_view: Rc::new(|| None),
         readiness: Rc::new(|| Ok(())),
         workers,
         signer: Signer::new(Rc::new(Tcp)),
@@ -483,9 +492,9 @@ pub fn state(backend: &Addr<Backend>) -> State {
     clippy::disallowed_types,
     reason = "tests are outside of the simulation"
 )]
-pub struct Loopback(tokio::net::TcpListener);
+pub struct LoopbackListener(tokio::net::TcpListener);
 
-impl Loopback {
+impl LoopbackListener {
     /// Opens the listener.
     #[expect(
         clippy::disallowed_types,
@@ -497,7 +506,7 @@ impl Loopback {
 }
 
 #[async_trait(?Send)]
-impl Listener for Loopback {
+impl Listener for LoopbackListener {
     fn local_addr(&self) -> std::io::Result<SocketAddr> {
         self.0.local_addr()
     }
@@ -511,7 +520,7 @@ impl Listener for Loopback {
 
 /// Serves the API for a backend; returns its address.
 pub async fn serve(backend: &Addr<Backend>) -> SocketAddr {
-    let listener = Loopback::bind().await;
+    let listener = LoopbackListener::bind().await;
     let address = listener.local_addr().unwrap();
     actix_rt::spawn(kagero::http::serve(Box::new(listener), state(backend)));
     address

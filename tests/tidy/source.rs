@@ -1,4 +1,4 @@
-//! [`Source`]: a Rust file as the style rules see it, with its text, and its code without comments and literals.
+//! [`Source`]: a Rust file for the style rules. It has the complete text, and a copy without comments and literals.
 //!
 //! This is not a parser: the rules look only for words and braces.
 
@@ -15,19 +15,20 @@ pub struct Source {
     /// same.
     pub code: String,
     /// Byte ranges of items under `#[cfg(test)]`.
-    tests: Vec<Range<usize>>,
+    test_ranges: Vec<Range<usize>>,
     /// Whether the whole file is test code.
     pub is_test: bool,
 }
 
 impl Source {
-    /// Reads a file. `is_test` says that another file declares it under `#[cfg(test)]`.
+    /// Prepares a file's text for the rules. `is_test` is true if another file declares this module under
+    /// `#[cfg(test)]`.
     pub fn new(path: &str, text: &str, is_test: bool) -> Self {
         let code = blank_non_code(text);
         Self {
             path: path.to_owned(),
             text: text.to_owned(),
-            tests: test_items(&code),
+            test_ranges: test_item_ranges(&code),
             is_test: is_test || path.starts_with("tests/") || path.contains("/tests/"),
             code,
         }
@@ -40,18 +41,19 @@ impl Source {
 
     /// Whether this byte belongs to test code.
     pub fn in_test(&self, offset: usize) -> bool {
-        self.is_test || self.tests.iter().any(|range| range.contains(&offset))
+        self.is_test || self.test_ranges.iter().any(|range| range.contains(&offset))
     }
 
-    /// Positions of a word, a path or any other text in the code, except inside longer words.
+    /// The offsets at which `word` occurs in the code, except as part of a longer word. `word` may also be a path or
+    /// other text.
     pub fn words<'a>(&'a self, word: &'a str) -> impl Iterator<Item = usize> + 'a {
         let found = self.code.match_indices(word).map(|(at, _)| at);
-        found.filter(move |at| is_word(&self.code, *at, word))
+        found.filter(move |at| is_whole_word(&self.code, *at, word))
     }
 
     /// Paths, without `.rs`, of the modules that the file declares under `#[cfg(test)]` without a body.
     pub fn test_modules(&self) -> Vec<String> {
-        let declared = self.tests.iter().filter_map(|range| {
+        let declared = self.test_ranges.iter().filter_map(|range| {
             let item = &self.code[range.clone()];
             let name = item.split("mod ").nth(1)?.trim_end().strip_suffix(';')?;
             Some(name.trim().to_owned())
@@ -71,21 +73,22 @@ impl Source {
     }
 }
 
-fn is_word(code: &str, at: usize, word: &str) -> bool {
+fn is_whole_word(code: &str, at: usize, word: &str) -> bool {
     let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
-    let first = word.chars().next().is_some_and(is_word_char);
-    let last = word.chars().next_back().is_some_and(is_word_char);
-    let before = code[..at].chars().next_back().is_some_and(is_word_char);
-    let after = code[at + word.len()..]
+    let starts_with_word_char = word.chars().next().is_some_and(is_word_char);
+    let ends_with_word_char = word.chars().next_back().is_some_and(is_word_char);
+    let word_char_before = code[..at].chars().next_back().is_some_and(is_word_char);
+    let word_char_after = code[at + word.len()..]
         .chars()
         .next()
         .is_some_and(is_word_char);
-    let part_of_longer = (first && before) || (last && after);
+    let part_of_longer =
+        (starts_with_word_char && word_char_before) || (ends_with_word_char && word_char_after);
     !part_of_longer
 }
 
 /// The position after the brace that closes the one at `open`; the end of the code if there is none.
-pub fn closing(code: &str, open: usize) -> usize {
+pub fn after_closing_brace(code: &str, open: usize) -> usize {
     let mut depth = 0_usize;
     for (at, byte) in code.bytes().enumerate().skip(open) {
         match byte {
@@ -98,8 +101,8 @@ pub fn closing(code: &str, open: usize) -> usize {
     code.len()
 }
 
-/// The first `{` or `;` after `from` that is not inside parentheses or brackets.
-pub fn body_or_end(code: &str, from: usize) -> Option<(usize, u8)> {
+/// The first `{` or `;` after `from` that is not inside parentheses or brackets: its offset, and the byte itself.
+pub fn next_brace_or_semicolon(code: &str, from: usize) -> Option<(usize, u8)> {
     let mut depth = 0_usize;
     for (at, byte) in code.bytes().enumerate().skip(from) {
         match byte {
@@ -112,10 +115,11 @@ pub fn body_or_end(code: &str, from: usize) -> Option<(usize, u8)> {
     None
 }
 
-fn test_items(code: &str) -> Vec<Range<usize>> {
+/// The byte range of each item under `#[cfg(test)]`.
+fn test_item_ranges(code: &str) -> Vec<Range<usize>> {
     const CFG_TEST: &str = "#[cfg(test)]";
-    let item = |(at, _): (usize, &str)| match body_or_end(code, at + CFG_TEST.len()) {
-        Some((open, b'{')) => at..closing(code, open),
+    let item = |(at, _): (usize, &str)| match next_brace_or_semicolon(code, at + CFG_TEST.len()) {
+        Some((open, b'{')) => at..after_closing_brace(code, open),
         Some((end, _)) => at..end + 1,
         None => at..code.len(),
     };
@@ -136,15 +140,14 @@ fn blank_non_code(text: &str) -> String {
         }
         at = end.max(at + 1);
     }
-    String::from_utf8(code).expect("whole characters are blanked or none of a character is")
+    String::from_utf8(code).expect("only whole characters are replaced")
 }
 
 /// The end of the comment or literal that begins at `at`; `at` itself if there is none.
 fn non_code_end(text: &str, at: usize) -> usize {
-    let rest = &text[at..];
-    if !text.is_char_boundary(at) {
+    let Some(rest) = text.get(at..) else {
         return at;
-    }
+    };
     match rest.as_bytes()[0] {
         b'/' if rest.starts_with("//") => at + rest.find('\n').unwrap_or(rest.len()),
         b'/' if rest.starts_with("/*") => at + block_comment_length(rest),
@@ -155,7 +158,7 @@ fn non_code_end(text: &str, at: usize) -> usize {
     }
 }
 
-/// Whether the previous byte belongs to the same word; the `b` of `br"…"` does not count.
+/// Whether the byte at `at` continues a word. The `r` of `br"…"` does not count as continuing one.
 fn continues_word(text: &str, at: usize) -> bool {
     let mut before = text[..at].chars().rev();
     let Some(previous) = before.next() else {
@@ -203,10 +206,10 @@ fn raw_string_length(rest: &str) -> usize {
         return 0;
     }
     let end = format!("\"{}", "#".repeat(hashes));
-    let body = 2 + hashes;
-    rest[body..]
+    let body_start = 2 + hashes;
+    rest[body_start..]
         .find(&end)
-        .map_or(rest.len(), |at| body + at + end.len())
+        .map_or(rest.len(), |at| body_start + at + end.len())
 }
 
 /// Length of a character such as `'x'` or `'\n'`; 0 for a lifetime.
@@ -224,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_and_literals_are_no_code() {
+    fn comments_and_literals_are_blanked() {
         let text = concat!(
             "a // b\n",
             "c /* d /* e */ f */ g\n",

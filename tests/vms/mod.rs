@@ -1,9 +1,9 @@
-//! [`Vms`]: machines with their own network, and one more machine for the operator. They are network namespaces,
-//! connected by a bridge.
+//! [`Vms`]: machines for nodes, and one more machine for the operator. Each machine is a network namespace, and a
+//! bridge connects them.
 //!
 //! Nodes start with the command of `deploy/kagero.service` and with `deploy/config.yaml`, but without systemd;
 //! `tests/three-machines` tests with systemd. Pods are plain processes (`--runtime process`), so the kernel's settings
-//! are not changed. Needs root.
+//! are not changed. This module needs root.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -18,20 +18,20 @@ use tempfile::TempDir;
 
 use crate::dev::{KAGERO, signal, until};
 
-const UNIT: &str = include_str!("../../deploy/kagero.service");
+const SYSTEMD_UNIT: &str = include_str!("../../deploy/kagero.service");
 const CONFIG: &str = include_str!("../../deploy/config.yaml");
 
 /// Killed processes must be gone within this time.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many machines have the cluster's secret.
-pub const MACHINES: usize = 3;
-/// The number of the worker machine, which has at most a join token.
-pub const WORKER: usize = MACHINES + 1;
+/// The number of machines that have the cluster's secret.
+pub const MEMBER_COUNT: usize = 3;
+/// The machine number of the worker. This machine never gets the secret, only a join token.
+pub const WORKER: usize = MEMBER_COUNT + 1;
 
 /// The machines, numbered from 1. Dropping them ends all their processes.
 pub struct Vms {
-    files: TempDir,
+    temp_dir: TempDir,
     nodes: Vec<Child>,
 }
 
@@ -41,10 +41,10 @@ pub fn address(machine: usize) -> String {
 }
 
 impl Vms {
-    /// Machines without nodes.
+    /// Creates the machines and their network. Starts no nodes.
     pub fn new() -> Self {
         let vms = Self {
-            files: tempfile::tempdir().unwrap(),
+            temp_dir: tempfile::tempdir().unwrap(),
             nodes: Vec::new(),
         };
         let operator = Self::namespace(0);
@@ -69,13 +69,13 @@ impl Vms {
 
     /// The network namespace of a machine, or of the operator (0). The names differ between test runs.
     fn namespace(machine: usize) -> String {
-        let run = std::process::id();
-        format!("kagero-{run}-{machine}")
+        let test_pid = std::process::id();
+        format!("kagero-{test_pid}-{machine}")
     }
 
-    /// A file of the operator.
+    /// The path of a file on the operator's machine.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.files.path().join(name)
+        self.temp_dir.path().join(name)
     }
 
     /// Runs a program on the operator's machine, with this kubeconfig.
@@ -83,15 +83,15 @@ impl Vms {
         Command::new("ip")
             .args(["netns", "exec", &Self::namespace(0), program])
             .args(arguments)
-            .env("HOME", self.files.path())
+            .env("HOME", self.temp_dir.path())
             .env("KUBECONFIG", kubeconfig)
             .output()
             .unwrap()
     }
 
-    /// Starts a node on each machine, with nothing but this secret and settings that a newcomer would use.
+    /// Starts a node on each machine except the worker. The nodes get only this secret and the basic settings.
     pub fn start_all(&mut self, secret: &Path) {
-        for machine in 1..=MACHINES {
+        for machine in 1..=MEMBER_COUNT {
             self.start(machine, Some(secret));
         }
     }
@@ -110,8 +110,8 @@ impl Vms {
     }
 
     /// Writes `deploy/config.yaml` with this machine's settings.
-    fn configure(&self, machine: usize, secret: Option<&Path>) -> PathBuf {
-        let seeds = (1..=MACHINES).map(|seed| format!("{}:7443", address(seed)));
+    fn write_config(&self, machine: usize, secret: Option<&Path>) -> PathBuf {
+        let seeds = (1..=MEMBER_COUNT).map(|seed| format!("{}:7443", address(seed)));
         let mut config: Value = serde_yaml_ng::from_str(CONFIG).unwrap();
         let settings = json!({
             "name": format!("n{machine}"),
@@ -131,8 +131,8 @@ impl Vms {
 
     /// Runs the command of `deploy/kagero.service`, with this machine's paths.
     fn start(&mut self, machine: usize, secret: Option<&Path>) {
-        let config = self.configure(machine, secret);
-        let command = UNIT
+        let config = self.write_config(machine, secret);
+        let command = SYSTEMD_UNIT
             .lines()
             .find_map(|line| line.strip_prefix("ExecStart="));
         let command = command.unwrap().split(' ').map(|word| match word {
@@ -156,7 +156,7 @@ impl Vms {
         self.nodes.push(node.unwrap());
     }
 
-    /// Destroys all machines at once, with their files.
+    /// Kills the processes of all machines at once, and removes the machines' files.
     pub fn kill_all(&mut self) {
         for node in &self.nodes {
             signal(node.id(), Signal::KILL);
@@ -165,24 +165,24 @@ impl Vms {
             node.wait().unwrap();
         }
         for machine in 1..=WORKER {
-            self.wipe(machine);
+            self.wipe_machine(machine);
         }
     }
 
-    /// Destroys the machine that was started last, and starts it again without its files. Must not be called after a
-    /// worker has started.
-    pub fn replace_last(&mut self, secret: &Path) {
-        assert_eq!(self.nodes.len(), MACHINES);
+    /// Kills the processes of the machine that was started last, and starts its node again without its files. Must not
+    /// be called after a worker has started.
+    pub fn replace_last_member(&mut self, secret: &Path) {
+        assert_eq!(self.nodes.len(), MEMBER_COUNT);
         let mut node = self.nodes.pop().unwrap();
         signal(node.id(), Signal::KILL);
         node.wait().unwrap();
-        self.wipe(MACHINES);
-        self.start(MACHINES, Some(secret));
+        self.wipe_machine(MEMBER_COUNT);
+        self.start(MEMBER_COUNT, Some(secret));
     }
 
     /// Kills the processes that outlive a machine's node: the pods and their parent process, the keeper. Then removes
     /// the machine's files.
-    fn wipe(&self, machine: usize) {
+    fn wipe_machine(&self, machine: usize) {
         until("the machine has no processes", EXIT_TIMEOUT, || {
             let pids = run("ip", &format!("netns pids {}", Self::namespace(machine)));
             for pid in pids.lines() {
@@ -210,7 +210,7 @@ impl Drop for Vms {
     }
 }
 
-/// Returns what the program has printed.
+/// Runs a program, which must succeed, and returns its standard output.
 fn run(program: &str, arguments: &str) -> String {
     let output = Command::new(program)
         .args(arguments.split(' '))

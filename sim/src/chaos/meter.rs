@@ -56,7 +56,8 @@ impl Meter {
         self.voters = voters;
         if let Some((_, lost_at)) = self.lost_voter.take() {
             let time_since = |from: Duration| now.saturating_sub(from);
-            self.figures.add_time(Figure::FullRedundancy, time_since(lost_at));
+            self.figures
+                .add_time(Figure::FullRedundancy, time_since(lost_at));
             // If the machine was not restarted, the voter was replaced after a timeout. Such a replacement is not
             // measured.
             if let Some(restarted_at) = self.restarted_at.take() {

@@ -140,7 +140,10 @@ fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
         .context("the program's path has no parent folder")?;
     let candidates = match requested {
         Some(requested) => vec![requested.to_owned()],
-        None => vec![own_directory.join("kagero"), own_directory.join("../debug/kagero")],
+        None => vec![
+            own_directory.join("kagero"),
+            own_directory.join("../debug/kagero"),
+        ],
     };
     let found = candidates.iter().find(|path| path.is_file());
     let Some(found) = found else {
@@ -214,7 +217,12 @@ fn print_seed_result(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunRes
 }
 
 /// Prints the results of all seeds; the script `tests/run` parses the last line.
-fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed_runs: u64) -> Result<()> {
+fn print_summary(
+    args: &ChaosArgs,
+    kagero: &Path,
+    total: &RunResult,
+    failed_runs: u64,
+) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let distributions = total.figures.distributions();
     if args.json {

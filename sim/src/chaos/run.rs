@@ -112,7 +112,8 @@ async fn run_scenario(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     }
     match args.scenario {
         Scenario::Storm => {
-            let machine_count = u8::try_from(MACHINE_COUNT).context("there are too many machines")?;
+            let machine_count =
+                u8::try_from(MACHINE_COUNT).context("there are too many machines")?;
             let schedule = generate_schedule(args.seed, machine_count, args.seconds);
             Storm::new(testbed, &mut status_probe, schedule, args.seconds)
                 .inject_all()

@@ -74,7 +74,8 @@ pub(super) const KIND_NAMES: [&str; 9] = [
 ];
 
 /// The shortest storm, in seconds, that always has time for the first round.
-pub(super) const STORM_SECONDS_MIN: u64 = (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
+pub(super) const STORM_SECONDS_MIN: u64 =
+    (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
 
 /// A single fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use crate::clients::{CONFIG_MAPS, Environment};
 use crate::history::applied::ObjectState;
 use crate::run::scenarios::steps::ready_nodes;
 
-/// The number of members in a complete cluster of five machines: three voters and two standbys (`raft::Limits`).
+/// The number of members in a complete cluster of five machines: three voters and two standbys (`raft::MembershipLimits`).
 const MEMBER_COUNT: usize = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Watchers and witnesses (`witness.rs`) must receive the last change within this time. They reconnect every few
@@ -166,13 +166,16 @@ async fn check_all_machines(testbed: &Testbed) -> Result<()> {
             .with_context(|| format!("on {name}"))?;
         let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;
         let witnessed_objects = witnessed_objects_at_end(testbed);
-        let is_different = |(key, state): &(&String, &ObjectState)| witnessed_objects.get(*key) != Some(*state);
+        let is_different =
+            |(key, state): &(&String, &ObjectState)| witnessed_objects.get(*key) != Some(*state);
         let not_witnessed = objects.iter().find(is_different);
         ensure!(
             not_witnessed.is_none(),
             "{name} lists an object that no witness saw: {not_witnessed:?}"
         );
-        let not_listed = witnessed_objects.keys().find(|key| !objects.contains_key(*key));
+        let not_listed = witnessed_objects
+            .keys()
+            .find(|key| !objects.contains_key(*key));
         ensure!(
             not_listed.is_none(),
             "{name} does not list {not_listed:?}, which no witness saw deleted"

@@ -40,7 +40,7 @@ pub(super) struct ClusterSurvey {
 pub(super) async fn request_status(client: &Client) -> Option<ClusterStatus> {
     let response = client
         .clone()
-        .with_deadline(REQUEST_TIMEOUT)
+        .with_timeout(REQUEST_TIMEOUT)
         .get(STATUS_PATH)
         .await;
     serde_json::from_value(response.ok()?).ok()
@@ -273,7 +273,10 @@ mod tests {
             survey.is_fault_safe("n2", &names(&[])),
             "n2 already counts as dead"
         );
-        assert_eq!(survey.find_machine(Target::Follower(0)).as_deref(), Some("n3"));
+        assert_eq!(
+            survey.find_machine(Target::Follower(0)).as_deref(),
+            Some("n3")
+        );
         assert_eq!(survey.find_machine(Target::Leader).as_deref(), Some("n1"));
     }
 }

@@ -169,8 +169,8 @@ impl<'a> Storm<'a> {
                     .await?;
             }
             FaultKind::CutOff => {
-                let cut_off =
-                    testbed.set_link_faults(machine_number, |link| (link.mute, link.deaf) = (true, true));
+                let cut_off = testbed
+                    .set_link_faults(machine_number, |link| (link.mute, link.deaf) = (true, true));
                 cut_off.await?;
             }
             FaultKind::Mute => {
@@ -197,9 +197,16 @@ impl<'a> Storm<'a> {
 
     async fn end_expired_faults(&mut self) -> Result<()> {
         let elapsed = self.elapsed();
-        while let Some(index) = self.active.iter().position(|active| active.ends_at <= elapsed) {
+        while let Some(index) = self
+            .active
+            .iter()
+            .position(|active| active.ends_at <= elapsed)
+        {
             let ActiveFault {
-                kind, machine_number, machine_name, ..
+                kind,
+                machine_number,
+                machine_name,
+                ..
             } = self.active.remove(index);
             let testbed = self.testbed;
             testbed.add_to_timeline(&format!("{} of {machine_name} is over", kind.name()));
@@ -212,7 +219,11 @@ impl<'a> Storm<'a> {
                         .await?;
                     testbed.start(machine_number)?;
                 }
-                FaultKind::Slow(_) | FaultKind::Lossy(_) | FaultKind::CutOff | FaultKind::Mute | FaultKind::Deaf => {
+                FaultKind::Slow(_)
+                | FaultKind::Lossy(_)
+                | FaultKind::CutOff
+                | FaultKind::Mute
+                | FaultKind::Deaf => {
                     testbed
                         .set_link_faults(machine_number, |link| {
                             *link = super::network::LinkFaults::default();

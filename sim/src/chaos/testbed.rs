@@ -161,7 +161,9 @@ impl Testbed {
     /// Starts a machine's process.
     pub(super) fn start(&self, machine_number: usize) -> Result<()> {
         let mut machines = self.inner.machines.borrow_mut();
-        let machine = machines.get_mut(&machine_number).context("no such machine")?;
+        let machine = machines
+            .get_mut(&machine_number)
+            .context("no such machine")?;
         machine.start_count += 1;
         let process = Process::start(&StartOptions {
             kagero: &self.inner.kagero,
@@ -172,7 +174,8 @@ impl Testbed {
         })?;
         machine.process = Some(process);
         drop(machines);
-        self.meter().on_start(&machine_name(machine_number), self.elapsed());
+        self.meter()
+            .on_start(&machine_name(machine_number), self.elapsed());
         self.add_to_timeline(&format!("{} starts", machine_name(machine_number)));
         Ok(())
     }
@@ -180,7 +183,8 @@ impl Testbed {
     /// Kills a machine's process (SIGKILL).
     pub(super) fn kill(&self, machine_number: usize) -> Result<()> {
         let process = self.take_process(machine_number)?;
-        self.meter().on_kill(&machine_name(machine_number), self.elapsed());
+        self.meter()
+            .on_kill(&machine_name(machine_number), self.elapsed());
         process.kill()?;
         self.add_to_timeline(&format!("{} was killed", machine_name(machine_number)));
         Ok(())
@@ -218,14 +222,18 @@ impl Testbed {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        self.meter().on_exit(&machine_name(machine_number), self.elapsed());
+        self.meter()
+            .on_exit(&machine_name(machine_number), self.elapsed());
         let took = signalled_at.elapsed();
         self.add_to_timeline(&format!(
             "{} stopped after {took:?}: {status}",
             machine_name(machine_number)
         ));
         if !status.success() {
-            bail!("{} stopped on SIGTERM with {status}", machine_name(machine_number));
+            bail!(
+                "{} stopped on SIGTERM with {status}",
+                machine_name(machine_number)
+            );
         }
         Ok(())
     }
@@ -256,11 +264,16 @@ impl Testbed {
     ) -> Result<()> {
         let link_faults = {
             let mut machines = self.inner.machines.borrow_mut();
-            let machine = machines.get_mut(&machine_number).context("no such machine")?;
+            let machine = machines
+                .get_mut(&machine_number)
+                .context("no such machine")?;
             change(&mut machine.link_faults);
             machine.link_faults
         };
-        self.inner.network.set_faults(machine_number, link_faults).await
+        self.inner
+            .network
+            .set_faults(machine_number, link_faults)
+            .await
     }
 
     /// Restarts processes that ended by themselves, as a service manager does. Returns an error if a process panicked
@@ -289,7 +302,8 @@ impl Testbed {
             exited.push((*machine_number, format!("{status}: {last_line}")));
         }
         for (machine_number, exit_description) in exited {
-            self.meter().on_exit(&machine_name(machine_number), self.elapsed());
+            self.meter()
+                .on_exit(&machine_name(machine_number), self.elapsed());
             self.add_to_timeline(&format!(
                 "{} ended by itself, {exit_description}",
                 machine_name(machine_number)
@@ -353,7 +367,9 @@ impl Testbed {
 
     fn take_process(&self, machine_number: usize) -> Result<Process> {
         let mut machines = self.inner.machines.borrow_mut();
-        let machine = machines.get_mut(&machine_number).context("no such machine")?;
+        let machine = machines
+            .get_mut(&machine_number)
+            .context("no such machine")?;
         machine.process.take().context("the machine has no process")
     }
 }
@@ -375,13 +391,19 @@ impl Environment for Testbed {
         let running = machines
             .iter()
             .filter(|(_, machine)| machine.process.is_some());
-        running.map(|(machine_number, _)| machine_name(*machine_number)).collect()
+        running
+            .map(|(machine_number, _)| machine_name(*machine_number))
+            .collect()
     }
 
     fn client(&self, node: &str) -> Client {
-        let machine_number = (1..=self.machine_count()).find(|number| machine_name(*number) == node);
+        let machine_number =
+            (1..=self.machine_count()).find(|number| machine_name(*number) == node);
         let host = address(machine_number.expect("clients ask only existing machines"));
-        Client::new(self.inner.client_network.clone(), format!("{host}:{API_PORT}"))
+        Client::new(
+            self.inner.client_network.clone(),
+            format!("{host}:{API_PORT}"),
+        )
     }
 
     fn random_in(&self, range: RangeInclusive<u64>) -> u64 {

@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use kagero::cli::client::{ClientError, Lines};
+use kagero::cli::client::{ClientError, WatchStream};
 use kagero::store::Revision;
 use serde_json::Value;
 use tokio::task::JoinHandle;
@@ -28,7 +28,7 @@ use super::testbed::Testbed;
 use crate::clients::watchers::parse_event;
 use crate::clients::{CONFIG_MAPS, Environment};
 use crate::history::applied::{Change, Content, ObjectState};
-use crate::history::{Watch, Connection, WatchEvent};
+use crate::history::{Connection, Watch, WatchEvent};
 
 /// Number of witnesses. Each witness first connects to a different machine.
 const WITNESS_COUNT: usize = 3;
@@ -118,7 +118,11 @@ impl Witness {
     }
 
     async fn list_initial_objects(&mut self) -> Result<()> {
-        let list = self.testbed.client(&self.node_for_attempt(0)).get(CONFIG_MAPS).await?;
+        let list = self
+            .testbed
+            .client(&self.node_for_attempt(0))
+            .get(CONFIG_MAPS)
+            .await?;
         let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;
         for (name, state) in &objects {
             let change = Change {
@@ -155,7 +159,7 @@ impl Witness {
         let (node, after) = (self.node_for_attempt(attempt), self.position.get());
         let path =
             format!("{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&resourceVersion={after}");
-        let client = self.testbed.client(&node).with_deadline(IDLE_TIMEOUT);
+        let client = self.testbed.client(&node).with_timeout(IDLE_TIMEOUT);
         let mut connection = Connection {
             node,
             after: Some(after),
@@ -177,7 +181,7 @@ impl Witness {
         }
     }
 
-    async fn read_events(&mut self, mut lines: Lines, connection: &mut Connection) {
+    async fn read_events(&mut self, mut lines: WatchStream, connection: &mut Connection) {
         let mut last_received = Instant::now();
         while self.testbed.should_keep_watching() {
             match lines.next(POLL_INTERVAL).await {
@@ -194,7 +198,7 @@ impl Witness {
                     self.apply_event(&watch_event);
                     connection.events.push(watch_event);
                 }
-                Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
+                Err(ClientError::Timeout { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
                 Ok(None) | Err(_) => return,
             }
         }
@@ -202,7 +206,8 @@ impl Witness {
 
     fn apply_event(&mut self, watch_event: &WatchEvent) {
         let (name, revision, current) = match watch_event {
-            WatchEvent::Added(name, revision, content) | WatchEvent::Modified(name, revision, content) => {
+            WatchEvent::Added(name, revision, content)
+            | WatchEvent::Modified(name, revision, content) => {
                 let state = ObjectState {
                     revision: *revision,
                     content: Rc::new(content.clone()),
@@ -309,7 +314,10 @@ mod tests {
         history.operations[0] = create(5, "y");
         let violation = judge_history(&history, &applied_history, |_, _| {}).unwrap_err();
         let expected_reason = "an acknowledged write is not in the replicas' history";
-        assert!(violation.to_string().contains(expected_reason), "{violation}");
+        assert!(
+            violation.to_string().contains(expected_reason),
+            "{violation}"
+        );
     }
 
     #[test]

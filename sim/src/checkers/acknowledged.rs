@@ -65,9 +65,10 @@ impl Acknowledged {
     /// was restored or recovered to an older state. Returns the number of these writes.
     pub fn allow_loss_between(&mut self, after: Revision, before: Revision) -> usize {
         let is_in_range = |revision: &Revision| *revision > after && *revision < before;
-        let (in_range, kept): (NamesByRevision, NamesByRevision) = std::mem::take(&mut self.required)
-            .into_iter()
-            .partition(|(revision, _)| is_in_range(revision));
+        let (in_range, kept): (NamesByRevision, NamesByRevision) =
+            std::mem::take(&mut self.required)
+                .into_iter()
+                .partition(|(revision, _)| is_in_range(revision));
         self.required = kept;
         let count = in_range.len();
         self.may_be_lost.extend(in_range);

@@ -34,7 +34,9 @@ impl Addresses {
     pub fn observe(&mut self, world: &World) -> Result<u64, SharedAddress> {
         let machines = world.machines();
         let current = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
-        let current: BTreeMap<_, _> = current.filter(|(_, addresses)| !addresses.is_empty()).collect();
+        let current: BTreeMap<_, _> = current
+            .filter(|(_, addresses)| !addresses.is_empty())
+            .collect();
         if current == self.last_addresses {
             return Ok(0);
         }

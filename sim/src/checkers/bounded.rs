@@ -35,7 +35,8 @@ impl Bounds {
     pub fn of(plan: &Plan, cluster_view: &ClusterView) -> Self {
         let view = &cluster_view.view;
         let record_overhead = view.len() as u64 * RECORD_OVERHEAD_BYTES;
-        let snapshot_bytes = view.value_bytes() + record_overhead + view.revision() * OUTCOME_BYTES_PER_REVISION;
+        let snapshot_bytes =
+            view.value_bytes() + record_overhead + view.revision() * OUTCOME_BYTES_PER_REVISION;
         let leader_snapshot_bytes = cluster_view.soft_state.leads.then_some(snapshot_bytes);
         Self::from_config(&plan.consensus, plan.watch_history, leader_snapshot_bytes)
     }
@@ -48,9 +49,10 @@ impl Bounds {
         history: HistoryBounds,
         leader_snapshot_bytes: Option<u64>,
     ) -> Self {
-        let kept_bytes = leader_snapshot_bytes.map_or(config.log_bytes_kept as u64, |snapshot_bytes| {
-            (LAGGING_MEMBER_LOG_FACTOR * config.log_bytes_kept) as u64 + snapshot_bytes
-        });
+        let kept_bytes =
+            leader_snapshot_bytes.map_or(config.log_bytes_kept as u64, |snapshot_bytes| {
+                (LAGGING_MEMBER_LOG_FACTOR * config.log_bytes_kept) as u64 + snapshot_bytes
+            });
         let payload_limit = config.uncommitted_bytes_max;
         let entries_max = payload_limit / PAYLOAD_BYTES_MIN;
         let uncommitted_bytes = payload_limit + entries_max * ENTRY_OVERHEAD_BYTES;

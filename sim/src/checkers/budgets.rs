@@ -114,11 +114,15 @@ impl Replay {
             if !budget.selects(&labels) {
                 continue;
             }
-            budget.evictions_allowed = budget.evictions_allowed.checked_sub(1).ok_or_else(|| BudgetExceeded {
-                pod: event.key.to_string(),
-                budget: key.to_string(),
-                revision: event.revision,
-            })?;
+            budget.evictions_allowed =
+                budget
+                    .evictions_allowed
+                    .checked_sub(1)
+                    .ok_or_else(|| BudgetExceeded {
+                        pod: event.key.to_string(),
+                        budget: key.to_string(),
+                        revision: event.revision,
+                    })?;
             self.checked_evictions += 1;
         }
         Ok(())
@@ -136,7 +140,8 @@ impl Replay {
             if is_recount {
                 let allowed_by_status = object["status"]["disruptionsAllowed"].as_u64();
                 let allowed_by_ready_pods = budget.ready_max.saturating_sub(min_available);
-                budget.evictions_allowed = allowed_by_ready_pods.min(allowed_by_status.unwrap_or_default());
+                budget.evictions_allowed =
+                    allowed_by_ready_pods.min(allowed_by_status.unwrap_or_default());
             }
             budget.ready_max = 0;
         }
@@ -205,7 +210,10 @@ mod tests {
     fn check_writes(next_revision: Revision, later_writes: &[Writes]) -> Result<u64, Revision> {
         let start = [budget(0), ready("a"), ready("b"), ready("c")];
         let mut history = AppliedHistory::default();
-        for (revision, writes) in (1..=4).zip(&start).chain((next_revision..).zip(later_writes)) {
+        for (revision, writes) in (1..=4)
+            .zip(&start)
+            .chain((next_revision..).zip(later_writes))
+        {
             let event = |(key, object): &(String, Value)| Event {
                 revision,
                 key: Arc::from(key.as_str()),
@@ -238,14 +246,20 @@ mod tests {
 
     #[test]
     fn a_disruption_that_is_used_twice_is_found() {
-        assert_eq!(check_writes(5, &[budget(1), evict("a"), evict("b")]), Err(7));
+        assert_eq!(
+            check_writes(5, &[budget(1), evict("a"), evict("b")]),
+            Err(7)
+        );
         let outdated_count = [budget(1), evict("a"), budget(1), evict("b")];
         assert_eq!(check_writes(5, &outdated_count), Err(8));
     }
 
     #[test]
     fn a_wrong_count_and_an_ignored_count_are_found() {
-        assert_eq!(check_writes(5, &[budget(2), evict("a"), evict("b")]), Err(7));
+        assert_eq!(
+            check_writes(5, &[budget(2), evict("a"), evict("b")]),
+            Err(7)
+        );
         let ignored = [budget(1), lost("a"), budget(0), evict("b")];
         assert_eq!(check_writes(5, &ignored), Err(8));
     }

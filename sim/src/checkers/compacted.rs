@@ -9,7 +9,7 @@ use kagero::store::{HistoryBounds, Revision};
 
 use crate::history::applied::{AppliedHistory, HistorySize};
 use crate::history::epochs::{epoch_of, first_revision};
-use crate::history::{Watch, Connection};
+use crate::history::{Connection, Watch};
 
 /// A server must keep the changes as long as they fill no more than this percentage of the history's limits.
 const MUST_KEEP_PERCENT: usize = 90;
@@ -51,7 +51,9 @@ pub fn check(
 ) -> Result<ValidRefusals, WrongRefusal> {
     let mut valid_refusals = ValidRefusals::default();
     let connections = watches.iter().flat_map(|watch| &watch.connections);
-    for (connection, floor) in connections.filter_map(|connection| Some((connection, connection.compacted_up_to?))) {
+    for (connection, floor) in
+        connections.filter_map(|connection| Some((connection, connection.compacted_up_to?)))
+    {
         check_refusal(
             connection,
             floor,
@@ -80,10 +82,14 @@ fn check_refusal(
         size,
     };
     let Some(after) = connection.after else {
-        return Err(wrong_refusal("a watch from the current state needs no history"));
+        return Err(wrong_refusal(
+            "a watch from the current state needs no history",
+        ));
     };
     if after >= floor {
-        return Err(wrong_refusal("the server had all changes that were asked for"));
+        return Err(wrong_refusal(
+            "the server had all changes that were asked for",
+        ));
     }
     let epoch_start = first_revision(epoch_of(floor));
     if floor == epoch_start && applied_history.initial_states().contains_key(&epoch_start) {
@@ -150,10 +156,19 @@ mod tests {
         };
         assert_eq!(verdict(Some(2), 3, &applied_history()), Ok(after_snapshot));
         let had_all_changes = "the server had all changes that were asked for";
-        assert_eq!(verdict(Some(3), 3, &applied_history()), Err(had_all_changes));
-        assert_eq!(verdict(Some(4), 3, &applied_history()), Err(had_all_changes));
+        assert_eq!(
+            verdict(Some(3), 3, &applied_history()),
+            Err(had_all_changes)
+        );
+        assert_eq!(
+            verdict(Some(4), 3, &applied_history()),
+            Err(had_all_changes)
+        );
         let no_valid_reason = "no replica's history begins there, and the history was not full";
-        assert_eq!(verdict(Some(2), 4, &applied_history()), Err(no_valid_reason));
+        assert_eq!(
+            verdict(Some(2), 4, &applied_history()),
+            Err(no_valid_reason)
+        );
         let needs_no_history = "a watch from the current state needs no history";
         assert_eq!(verdict(None, 3, &applied_history()), Err(needs_no_history));
         assert_eq!(
@@ -169,7 +184,10 @@ mod tests {
             after_new_epoch: 1,
             ..ValidRefusals::default()
         };
-        assert_eq!(verdict(Some(4), EPOCH_1_START, &with_epoch), Ok(after_new_epoch));
+        assert_eq!(
+            verdict(Some(4), EPOCH_1_START, &with_epoch),
+            Ok(after_new_epoch)
+        );
         assert_eq!(
             verdict(Some(4), EPOCH_1_START + 1, &with_epoch),
             Err(no_valid_reason)

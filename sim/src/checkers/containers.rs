@@ -105,8 +105,14 @@ mod tests {
         let empty_store = store(&[]);
         // A leader of an earlier term, whose store does not have the pod, must not matter.
         BTreeMap::from([
-            ("n1".to_owned(), cluster_view(1, 7, Role::Leader, &store_with_pod)),
-            ("n2".to_owned(), cluster_view(2, 6, Role::Leader, &empty_store)),
+            (
+                "n1".to_owned(),
+                cluster_view(1, 7, Role::Leader, &store_with_pod),
+            ),
+            (
+                "n2".to_owned(),
+                cluster_view(2, 6, Role::Leader, &empty_store),
+            ),
         ])
     }
 
@@ -123,7 +129,10 @@ mod tests {
     fn a_stop_is_a_violation_if_the_pod_is_wanted_or_the_machine_had_no_fault() {
         let views_with_running_pod = views_with_pod("Running", Value::Null);
         let no_fault = "although that machine had no fault";
-        assert_eq!(violation_reason(&stop("1"), false, &views_with_running_pod), no_fault);
+        assert_eq!(
+            violation_reason(&stop("1"), false, &views_with_running_pod),
+            no_fault
+        );
         assert_eq!(
             violation_reason(&stop("1"), true, &views_with_running_pod),
             "which the leader still wants"
@@ -133,7 +142,10 @@ mod tests {
             "",
             "a container of an earlier pod may stop"
         );
-        assert_eq!(violation_reason(&stop("2"), false, &views_with_running_pod), no_fault);
+        assert_eq!(
+            violation_reason(&stop("2"), false, &views_with_running_pod),
+            no_fault
+        );
     }
 
     #[test]
@@ -141,7 +153,10 @@ mod tests {
         let mut views_with_running_pod = views_with_pod("Running", Value::Null);
         let follower = cluster_view(3, 8, Role::Follower, &store(&[]));
         views_with_running_pod.insert("n3".to_owned(), follower);
-        assert_eq!(violation_reason(&stop("1"), true, &views_with_running_pod), "");
+        assert_eq!(
+            violation_reason(&stop("1"), true, &views_with_running_pod),
+            ""
+        );
     }
 
     #[test]

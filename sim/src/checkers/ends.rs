@@ -97,7 +97,12 @@ impl ExitChecker {
     }
 
     /// Checks a process that exited by itself with this message.
-    pub fn check(&self, node: &str, id: PeerId, message: &str) -> Result<ExitReason, UnjustifiedExit> {
+    pub fn check(
+        &self,
+        node: &str,
+        id: PeerId,
+        message: &str,
+    ) -> Result<ExitReason, UnjustifiedExit> {
         let epoch = self.epoch_by_process.get(&id).copied().unwrap_or_default();
         let unjustified = |why| UnjustifiedExit {
             node: node.to_owned(),
@@ -105,8 +110,8 @@ impl ExitChecker {
             why,
             reason: message.to_owned(),
         };
-        let parsed_reason =
-            ExitReason::from_message(message).ok_or_else(|| unjustified("for an unknown reason"))?;
+        let parsed_reason = ExitReason::from_message(message)
+            .ok_or_else(|| unjustified("for an unknown reason"))?;
         match parsed_reason {
             ExitReason::NeverHadLeader if self.epochs_with_leader.contains(&epoch) => {
                 Err(unjustified("which had a leader, contrary to the reason"))
@@ -141,7 +146,10 @@ mod tests {
         );
         checker.add(PROCESS_1, 0, true);
         for message in ["an unknown message", NEVER_HAD_LEADER, SUPERSEDED] {
-            assert!(checker.check("n1", PROCESS_1, message).is_err(), "{message}");
+            assert!(
+                checker.check("n1", PROCESS_1, message).is_err(),
+                "{message}"
+            );
         }
     }
 
@@ -156,8 +164,14 @@ mod tests {
             "epoch 1 had no leader yet"
         );
         checker.add(PeerId(3), 1, true);
-        assert_eq!(checker.check("n1", PROCESS_1, SUPERSEDED), Ok(ExitReason::Superseded));
-        assert_eq!(checker.check("n2", PROCESS_2, SUPERSEDED), Ok(ExitReason::Superseded));
+        assert_eq!(
+            checker.check("n1", PROCESS_1, SUPERSEDED),
+            Ok(ExitReason::Superseded)
+        );
+        assert_eq!(
+            checker.check("n2", PROCESS_2, SUPERSEDED),
+            Ok(ExitReason::Superseded)
+        );
         assert!(
             checker.check("n1", PROCESS_1, NEVER_HAD_LEADER).is_err(),
             "epoch 0 had a leader"

@@ -14,7 +14,9 @@ pub struct ForgeryStored(String);
 /// `FORGED_REASON`.
 pub fn check(before: &View, after: &View) -> Result<(), ForgeryStored> {
     for (key, record) in after.changes_since(before) {
-        if record.is_some_and(|record| String::from_utf8_lossy(&record.value).contains(FORGED_REASON)) {
+        if record
+            .is_some_and(|record| String::from_utf8_lossy(&record.value).contains(FORGED_REASON))
+        {
             return Err(ForgeryStored(key.to_owned()));
         }
     }

@@ -103,7 +103,13 @@ fn find_base(
     let (base, from_epoch) = match beginning.origins.as_slice() {
         [Origin::Restore(record)] => {
             let (revision, tail_entries) = (record.revision, 0);
-            (Base { revision, tail_entries }, record.from_epoch)
+            (
+                Base {
+                    revision,
+                    tail_entries,
+                },
+                record.from_epoch,
+            )
         }
         [Origin::Recovery(record)] => {
             let committed = beginning.committed;
@@ -111,9 +117,14 @@ fn find_base(
                 committed.ok_or_else(|| violation("its record does not say what was committed"))?;
             let from_epoch = record.from_epoch;
             if committed < applied_history.newest_revision(from_epoch, winner_incarnation(record)) {
-                return Err(violation("its winner had applied more than the record says"));
+                return Err(violation(
+                    "its winner had applied more than the record says",
+                ));
             }
-            (recovery_base(applied_history, record, committed), from_epoch)
+            (
+                recovery_base(applied_history, record, committed),
+                from_epoch,
+            )
         }
         _ => return Err(violation("it must have exactly one record")),
     };
@@ -175,10 +186,15 @@ impl EpochChecker<'_> {
     }
 
     fn check(&self) -> Result<StartKind, WrongInitialState> {
-        let Base { revision, tail_entries } = self.base;
+        let Base {
+            revision,
+            tail_entries,
+        } = self.base;
         let epoch_start = first_revision(self.epoch);
         for (key, fingerprint) in &self.beginning.store {
-            if fingerprint.mod_revision == epoch_start && !is_written_at_epoch_start(key, self.epoch) {
+            if fingerprint.mod_revision == epoch_start
+                && !is_written_at_epoch_start(key, self.epoch)
+            {
                 return Err(self.violation("this key must not change when an epoch begins", key));
             }
         }
@@ -285,15 +301,14 @@ impl EpochChecker<'_> {
         if let Some(previous) = self.applied_history.objects_at(up_to).get(name) {
             unpatched_contents.push((*previous.content).clone());
         }
-        unpatched_contents.extend(
-            self.requests_for(name)
-                .filter_map(|operation| match &operation.request {
-                    Request::Create { content } | Request::Update { content, .. } => {
-                        Some(content.clone())
-                    }
-                    _ => None,
-                }),
-        );
+        unpatched_contents.extend(self.requests_for(name).filter_map(|operation| {
+            match &operation.request {
+                Request::Create { content } | Request::Update { content, .. } => {
+                    Some(content.clone())
+                }
+                _ => None,
+            }
+        }));
         unpatched_contents
             .iter()
             .any(|original| self.can_be_patched_into(name, original, &state.content))
@@ -309,8 +324,13 @@ impl EpochChecker<'_> {
         let mut data = content.data.iter();
         original.labels == content.labels
             && original.data.get(MARK_KEY) == content.data.get(MARK_KEY)
-            && original.data.keys().all(|key| content.data.contains_key(key))
-            && data.all(|(key, value)| original.data.get(key) == Some(value) || was_patched(key, value))
+            && original
+                .data
+                .keys()
+                .all(|key| content.data.contains_key(key))
+            && data.all(|(key, value)| {
+                original.data.get(key) == Some(value) || was_patched(key, value)
+            })
     }
 
     /// Whether a client asked for the deletion of this key. A request that deletes by label selects the objects from

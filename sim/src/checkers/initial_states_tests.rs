@@ -106,7 +106,8 @@ fn check_epoch_start(
     applied_history
         .begin("n1", EPOCH_1_START, beginning)
         .expect("the epoch begins only once");
-    let result = check(&applied_history, operations).map_err(|violation| violation.why.to_owned())?;
+    let result =
+        check(&applied_history, operations).map_err(|violation| violation.why.to_owned())?;
     Ok(result[0])
 }
 
@@ -169,14 +170,20 @@ fn an_epoch_must_have_exactly_one_correct_record() {
     let mut without_record = beginning(restore(4), &[("a", 4, "3"), ("b", 3, "2")]);
     without_record.origins.clear();
     let expected_error = error_with("it must have exactly one record");
-    assert_eq!(check_epoch_start(applied_history(), &[], without_record), expected_error);
+    assert_eq!(
+        check_epoch_start(applied_history(), &[], without_record),
+        expected_error
+    );
     let from_own_epoch = check_restore(EPOCH_1_START + 4, &[]);
     let expected_reason = "its record's revision does not belong to the previous epoch";
     assert_eq!(from_own_epoch, error_with(expected_reason));
     let mut without_commit = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
     without_commit.committed = None;
     let expected_error = error_with("its record does not say what was committed");
-    assert_eq!(check_epoch_start(applied_history(), &[], without_commit), expected_error);
+    assert_eq!(
+        check_epoch_start(applied_history(), &[], without_commit),
+        expected_error
+    );
     let mut history = applied_history();
     history.record_process_revision(PeerId(2), 5);
     let recovery_start = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
@@ -189,29 +196,53 @@ fn an_epoch_must_have_exactly_one_correct_record() {
     let mut history = applied_history();
     history.record_process_revision(PeerId(1), 5);
     let expected_error = error_with("its winner had applied more than the record says");
-    assert_eq!(check_epoch_start(history, &[], recovery_start), expected_error);
+    assert_eq!(
+        check_epoch_start(history, &[], recovery_start),
+        expected_error
+    );
 }
 
 #[test]
 fn a_recovery_must_keep_all_committed_entries_of_its_log() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
     let log_with_deletion = (2, INDEX_OF_REVISION_0 + 5);
-    assert_eq!(check_recovery(log_with_deletion, &[], &[a]), Ok(StartKind::Recovered));
+    assert_eq!(
+        check_recovery(log_with_deletion, &[], &[a]),
+        Ok(StartKind::Recovered)
+    );
     let did_not_exist = "this key did not exist";
     assert_eq!(
         check_recovery(log_with_deletion, &[], &[a, b]),
         error_with(did_not_exist),
         "the winner's log contained the deletion"
     );
-    assert_eq!(check_recovery(log_with_deletion, &[], &[]), error_with("this key is lost"));
+    assert_eq!(
+        check_recovery(log_with_deletion, &[], &[]),
+        error_with("this key is lost")
+    );
     let log_without_deletion = (2, INDEX_OF_REVISION_0 + 4);
-    assert_eq!(check_recovery(log_without_deletion, &[], &[a, b]), Ok(StartKind::Recovered));
-    assert_eq!(check_recovery(log_without_deletion, &[], &[a]), error_with("this key is lost"));
+    assert_eq!(
+        check_recovery(log_without_deletion, &[], &[a, b]),
+        Ok(StartKind::Recovered)
+    );
+    assert_eq!(
+        check_recovery(log_without_deletion, &[], &[a]),
+        error_with("this key is lost")
+    );
     // A log of an older term may lack what a later term committed at the same index.
     let log_of_older_term = (1, INDEX_OF_REVISION_0 + 5);
-    assert_eq!(check_recovery(log_of_older_term, &[], &[a]), Ok(StartKind::Recovered));
-    assert_eq!(check_recovery(log_of_older_term, &[], &[a, b]), Ok(StartKind::Recovered));
-    assert_eq!(check_recovery(log_of_older_term, &[], &[b]), error_with("this key is lost"));
+    assert_eq!(
+        check_recovery(log_of_older_term, &[], &[a]),
+        Ok(StartKind::Recovered)
+    );
+    assert_eq!(
+        check_recovery(log_of_older_term, &[], &[a, b]),
+        Ok(StartKind::Recovered)
+    );
+    assert_eq!(
+        check_recovery(log_of_older_term, &[], &[b]),
+        error_with("this key is lost")
+    );
 }
 
 #[test]
@@ -228,8 +259,14 @@ fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
     let took_effect = check_recovery(log_with_uncommitted, &[create("c")], &with_c);
     assert_eq!(took_effect, Ok(StartKind::RecoveredWithUncommitted));
     let not_requested = error_with("no client asked for this write");
-    assert_eq!(check_recovery(log_with_uncommitted, &[], &with_c), not_requested);
-    assert_eq!(check_recovery(log_with_uncommitted, &[create("d")], &with_c), not_requested);
+    assert_eq!(
+        check_recovery(log_with_uncommitted, &[], &with_c),
+        not_requested
+    );
+    assert_eq!(
+        check_recovery(log_with_uncommitted, &[create("d")], &with_c),
+        not_requested
+    );
     let with_too_new_c = [a, ("c", 8, "9")];
     assert_eq!(
         check_recovery(log_with_uncommitted, &[create("c")], &with_too_new_c),

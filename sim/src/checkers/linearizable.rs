@@ -70,7 +70,9 @@ pub fn check(
             floor,
             ceiling,
         };
-        checker.check(operation, floor, ceiling).map_err(violation)?;
+        checker
+            .check(operation, floor, ceiling)
+            .map_err(violation)?;
         match &operation.answer {
             Answer::Written(revision, _) if !written_revisions.insert(*revision) => {
                 return Err(violation("two writes have the same revision"));
@@ -335,7 +337,8 @@ impl RequestChecker<'_> {
                 let mut wanted = previous_content.clone();
                 wanted.data.insert(key.clone(), value.clone());
                 let is_expected = wanted == *content;
-                is_expected.then_some(())
+                is_expected
+                    .then_some(())
                     .ok_or("a patch changed more than it should")
             }
             _ => Err("the previous state did not allow this write"),
@@ -358,7 +361,12 @@ impl RequestChecker<'_> {
                 let (changed, content) = self.state_at(name, revision);
                 Some((name.as_str(), (changed, content?)))
             })
-            .filter(|(_, (_, content))| content.labels.get(POOL_LABEL.0).is_some_and(|v| v == POOL_LABEL.1))
+            .filter(|(_, (_, content))| {
+                content
+                    .labels
+                    .get(POOL_LABEL.0)
+                    .is_some_and(|v| v == POOL_LABEL.1)
+            })
             .collect();
         (listed == stored)
             .then_some(())

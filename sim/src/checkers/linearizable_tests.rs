@@ -102,7 +102,13 @@ fn a_correct_history_is_accepted() {
     );
     let conflict = Answer::Conflict;
     assert_eq!(
-        violation(&history_with(operation("a", 8, 9, update("9", 2), conflict))),
+        violation(&history_with(operation(
+            "a",
+            8,
+            9,
+            update("9", 2),
+            conflict
+        ))),
         ""
     );
 }
@@ -204,7 +210,10 @@ fn refusals_must_have_a_reason_and_no_effect() {
         "already exists, but the object was missing the whole time"
     );
     let refused_but_applied = operation("a", 1, 4, create("1"), Answer::Missing);
-    assert_eq!(violation(&[refused_but_applied]), "a write was refused but took effect");
+    assert_eq!(
+        violation(&[refused_but_applied]),
+        "a write was refused but took effect"
+    );
 }
 
 #[test]

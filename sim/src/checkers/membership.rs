@@ -136,7 +136,10 @@ mod tests {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3], &[]);
         assert!(check_changes(1, &three_voters, &swapped).is_err());
         let change_names = ["membership: joint change", "membership: promotion"];
-        assert_eq!(check_changes(1, &three_voters, &joint).unwrap(), change_names);
+        assert_eq!(
+            check_changes(1, &three_voters, &joint).unwrap(),
+            change_names
+        );
         assert_eq!(check_changes(1, &joint, &swapped).unwrap(), [""; 0]);
     }
 

@@ -210,7 +210,7 @@ impl Checks {
             world.count(counter, 1);
         }
         if should_check_memory {
-            let held_bytes = process.metrics.held_bytes();
+            let held_bytes = process.metrics.history_and_log_bytes();
             bounded::check(node, held_bytes, &Bounds::of(world.plan(), cluster_view))?;
         }
         Ok(())

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kagero::env::data_plane::{Allowed, Peers, PodPolicies};
+use kagero::env::data_plane::{AllowRule, Peers, PodPolicies};
 
 use crate::world::World;
 
@@ -55,14 +55,14 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
 /// Whether the rules allow `from` to connect to at least one port of `to`. This imitates the kernel rules of
 /// `pod_network/policies.rs`. `rules` is `None` if the machine has no rules; then every connection is allowed.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
-    let matches_client = |allowed: &Allowed| match &allowed.peers {
+    let matches_client = |allowed: &AllowRule| match &allowed.peers {
         Peers::All => true,
         Peers::Pods(pods) => pods.contains(&from),
         Peers::Block { range, except } => {
             range.contains(from) && !except.iter().any(|part| part.contains(from))
         }
     };
-    let allows = |ingress: &BTreeSet<Allowed>| ingress.iter().any(matches_client);
+    let allows = |ingress: &BTreeSet<AllowRule>| ingress.iter().any(matches_client);
     rules.is_none_or(|rules| {
         let policy = rules.get(&to);
         policy.is_some_and(|policy| policy.ingress.as_ref().is_none_or(allows))
@@ -79,12 +79,13 @@ mod tests {
 
     #[test]
     fn a_pod_accepts_all_clients_unless_rules_list_the_allowed_clients() {
-        let [server, allowed_client, other_client] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
+        let [server, allowed_client, other_client] =
+            [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
         assert!(is_allowed(None, other_client, server));
         assert!(!is_allowed(Some(&PodPolicies::new()), other_client, server));
         let mut rules = PodPolicies::from([(server, PodPolicy::default())]);
         assert!(is_allowed(Some(&rules), other_client, server));
-        let ingress_rule = Allowed {
+        let ingress_rule = AllowRule {
             peers: Peers::Pods(Arc::new([allowed_client].into())),
             ports: BTreeSet::new(),
         };

@@ -20,14 +20,18 @@ pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
     let mut digests_by_revision: BTreeMap<Revision, BTreeMap<String, u64>> = BTreeMap::new();
     let mut count_by_revision: BTreeMap<Revision, usize> = BTreeMap::new();
     for replica in replicas.values() {
-        *count_by_revision.entry(replica.view.revision()).or_default() += 1;
+        *count_by_revision
+            .entry(replica.view.revision())
+            .or_default() += 1;
     }
     let shares_revision = |replica: &ClusterView| count_by_revision[&replica.view.revision()] > 1;
     for (name, replica) in replicas
         .iter()
         .filter(|(_, replica)| shares_revision(replica))
     {
-        let digests = digests_by_revision.entry(replica.view.revision()).or_default();
+        let digests = digests_by_revision
+            .entry(replica.view.revision())
+            .or_default();
         digests.insert(name.clone(), replica.view.digest());
     }
     for (revision, digests) in digests_by_revision {

@@ -33,7 +33,12 @@ impl RevisionChecker {
         )
     }
 
-    fn record_and_check(&mut self, node: &str, id: PeerId, after: (Revision, Term)) -> Result<(), Decreased> {
+    fn record_and_check(
+        &mut self,
+        node: &str,
+        id: PeerId,
+        after: (Revision, Term),
+    ) -> Result<(), Decreased> {
         let before = self.0.insert(id, after).unwrap_or_default();
         let ((old_revision, old_term), (new_revision, new_term)) = (before, after);
         if new_revision >= old_revision && new_term >= old_term {

@@ -83,14 +83,7 @@ fn next_state(previous: &ObjectState, request: &Request, answer: &Answer) -> Opt
         (Request::Update { base, .. }, Answer::Written(revision, written)) => {
             (is_at_revision(*base), Some((*revision, written.clone())))
         }
-        (
-            Request::Patch {
-                key,
-                value,
-                base,
-            },
-            Answer::Written(revision, written),
-        ) => {
+        (Request::Patch { key, value, base }, Answer::Written(revision, written)) => {
             let has_right_revision = base.is_none_or(is_at_revision);
             let is_patched = content.is_some_and(|content| {
                 let mut content = content.clone();
@@ -198,7 +191,9 @@ fn to_search_operation(
 /// mark is a text that only one request writes.
 fn find_write_answer(name: &str, mark: &str, applied_history: &AppliedHistory) -> Option<Answer> {
     let has_mark = |content: &Content| content.data.values().any(|value| value == mark);
-    let mut changes = applied_history.all_changes().filter(|change| change.name == name);
+    let mut changes = applied_history
+        .all_changes()
+        .filter(|change| change.name == name);
     changes.find_map(|change| {
         let written = change.current.as_ref()?;
         has_mark(&written.content)

@@ -192,19 +192,34 @@ mod tests {
             }])
         };
         let at = Duration::from_secs;
-        assert_eq!(checker.check_durations(wrong_rules(1, stale), at(10)), Ok(()));
-        assert_eq!(checker.check_durations(wrong_rules(1, stale), at(30)), Ok(()));
+        assert_eq!(
+            checker.check_durations(wrong_rules(1, stale), at(10)),
+            Ok(())
+        );
+        assert_eq!(
+            checker.check_durations(wrong_rules(1, stale), at(30)),
+            Ok(())
+        );
         assert_eq!(
             checker.check_durations(wrong_rules(2, stale), at(31)),
             Ok(()),
             "a new leader should restart the time limit"
         );
-        assert_eq!(checker.check_durations(wrong_rules(2, stale), at(51)), Ok(()));
+        assert_eq!(
+            checker.check_durations(wrong_rules(2, stale), at(51)),
+            Ok(())
+        );
         let verdict = checker.check_durations(wrong_rules(2, stale), at(52));
         assert_eq!(verdict.unwrap_err().problem, stale);
-        assert_eq!(checker.check_durations(wrong_rules(2, missing), at(60)), Ok(()));
+        assert_eq!(
+            checker.check_durations(wrong_rules(2, missing), at(60)),
+            Ok(())
+        );
         assert_eq!(checker.check_durations(BTreeSet::new(), at(64)), Ok(()));
-        assert_eq!(checker.check_durations(wrong_rules(2, missing), at(66)), Ok(()));
+        assert_eq!(
+            checker.check_durations(wrong_rules(2, missing), at(66)),
+            Ok(())
+        );
         let verdict = checker.check_durations(wrong_rules(2, missing), at(72));
         assert_eq!(verdict.unwrap_err().problem, missing);
     }

@@ -85,10 +85,13 @@ impl UniquePodChecker {
         }
         for (pod, machine) in machine_by_pod {
             let previous_machine = self.last_machine.get(pod);
-            if previous_machine.is_some_and(|previous_machine| previous_machine == machine) && !self.stopped.contains(pod) {
+            if previous_machine.is_some_and(|previous_machine| previous_machine == machine)
+                && !self.stopped.contains(pod)
+            {
                 continue;
             }
-            let has_moved = previous_machine.is_some_and(|previous_machine| previous_machine != machine);
+            let has_moved =
+                previous_machine.is_some_and(|previous_machine| previous_machine != machine);
             let (was_stopped, was_lost) = (self.stopped.remove(pod), self.lost.remove(pod));
             match (has_moved, was_stopped, was_lost) {
                 (true, true, _) => counters.push("unique: replaced after its node had stopped it"),

@@ -21,7 +21,7 @@ use kagero::store::Revision;
 use std::collections::BTreeMap;
 
 use crate::history::applied::{AppliedHistory, Change, Content, ObjectState};
-use crate::history::{Watch, Connection, WatchEvent, WatcherPosition};
+use crate::history::{Connection, Watch, WatchEvent, WatcherPosition};
 
 /// One of etcd's guarantees for watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,10 @@ pub struct BrokenGuarantee {
 }
 
 /// Checks all watches; returns the number of events.
-pub fn check(watches: &[Watch], applied_history: &AppliedHistory) -> Result<usize, Box<BrokenGuarantee>> {
+pub fn check(
+    watches: &[Watch],
+    applied_history: &AppliedHistory,
+) -> Result<usize, Box<BrokenGuarantee>> {
     let mut event_count = 0;
     for watch in watches {
         event_count += WatchChecker::new(watch, applied_history).check()?;
@@ -77,10 +80,12 @@ pub fn have_caught_up(
     applied_history: &AppliedHistory,
     positions: &BTreeMap<usize, WatcherPosition>,
 ) -> bool {
-    positions.values().all(|WatcherPosition { selector, revision }| {
-        let mut missed_changes = applied_history.changes(*revision, applied_history.newest());
-        missed_changes.all(|change| expected_event(change, selector.as_ref()).is_none())
-    })
+    positions
+        .values()
+        .all(|WatcherPosition { selector, revision }| {
+            let mut missed_changes = applied_history.changes(*revision, applied_history.newest());
+            missed_changes.all(|change| expected_event(change, selector.as_ref()).is_none())
+        })
 }
 
 fn selects(selector: Option<&(String, String)>, content: &Content) -> bool {
@@ -146,7 +151,8 @@ impl<'a> WatchChecker<'a> {
             let mut initial_events = Vec::new();
             for (index, event) in connection.events.iter().enumerate() {
                 event_count += 1;
-                let violation = |guarantee, expected| self.violation(connection, index, guarantee, expected);
+                let violation =
+                    |guarantee, expected| self.violation(connection, index, guarantee, expected);
                 match (connection.after, event) {
                     (Some(after), _) if !has_begun => {
                         self.begin(after);
@@ -167,7 +173,9 @@ impl<'a> WatchChecker<'a> {
                     _ => {}
                 }
                 self.check_event(event, index == 0)
-                    .map_err(|(guarantee, expected)| self.violation(connection, index, guarantee, expected))?;
+                    .map_err(|(guarantee, expected)| {
+                        self.violation(connection, index, guarantee, expected)
+                    })?;
             }
         }
         Ok(event_count)
@@ -213,14 +221,18 @@ impl<'a> WatchChecker<'a> {
         let expected = self.expected.get(self.received_count);
         let (_, revision) = name_and_revision(event);
         if let WatchEvent::Bookmark(_) | WatchEvent::InitialEnd(_) = event {
-            let missed_event = expected.filter(|expected| name_and_revision(expected).1 <= revision);
+            let missed_event =
+                expected.filter(|expected| name_and_revision(expected).1 <= revision);
             if missed_event.is_some() || revision < self.position {
                 return Err((Guarantee::Bookmarkable, missed_event.cloned()));
             }
         } else if expected == Some(event) {
             self.received_count += 1;
         } else {
-            return Err((self.violated_guarantee(event, is_first_of_connection), expected.cloned()));
+            return Err((
+                self.violated_guarantee(event, is_first_of_connection),
+                expected.cloned(),
+            ));
         }
         self.position = revision;
         Ok(())
@@ -229,23 +241,28 @@ impl<'a> WatchChecker<'a> {
     /// The guarantee that a wrong event violates.
     fn violated_guarantee(&self, event: &WatchEvent, is_first_of_connection: bool) -> Guarantee {
         let (name, revision) = name_and_revision(event);
-        let is_same_change = |expected: &&WatchEvent| name_and_revision(expected) == (name, revision);
-        if self.expected[..self.received_count].iter().any(|sent| sent == event) {
+        let is_same_change =
+            |expected: &&WatchEvent| name_and_revision(expected) == (name, revision);
+        if self.expected[..self.received_count]
+            .iter()
+            .any(|sent| sent == event)
+        {
             return Guarantee::Unique;
         }
         if revision < self.position {
             return Guarantee::Ordered;
         }
         match (
-            self.expected[self.received_count..].iter().find(is_same_change),
+            self.expected[self.received_count..]
+                .iter()
+                .find(is_same_change),
             self.expected.get(self.received_count),
         ) {
             (None, _) => Guarantee::Filter,
             (Some(expected), Some(next)) if expected == next => match (expected, event) {
                 (WatchEvent::Deleted(..), WatchEvent::Deleted(..)) => Guarantee::PrevKv,
-                (WatchEvent::Added(..), WatchEvent::Added(..)) | (WatchEvent::Modified(..), WatchEvent::Modified(..)) => {
-                    Guarantee::Reliable
-                }
+                (WatchEvent::Added(..), WatchEvent::Added(..))
+                | (WatchEvent::Modified(..), WatchEvent::Modified(..)) => Guarantee::Reliable,
                 _ => Guarantee::IsCreate,
             },
             (Some(_), Some(next)) if name_and_revision(next).1 == self.position => {

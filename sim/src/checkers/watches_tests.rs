@@ -50,7 +50,10 @@ fn connection(after: Option<Revision>, events: Vec<WatchEvent>) -> Connection {
     }
 }
 
-fn violated_by_connections(selector: Option<&str>, connections: Vec<Connection>) -> Option<Guarantee> {
+fn violated_by_connections(
+    selector: Option<&str>,
+    connections: Vec<Connection>,
+) -> Option<Guarantee> {
     let watch = Watch {
         watcher: 0,
         selector: selector.map(|value| ("side".to_owned(), value.to_owned())),
@@ -72,7 +75,13 @@ fn a_correct_watch_is_accepted_across_connections_and_with_selectors() {
     let second_part = all_events()[2..].to_vec();
     first_part.push(WatchEvent::Bookmark(3));
     assert_eq!(
-        violated_by_connections(None, vec![connection(Some(1), first_part), connection(Some(3), second_part)]),
+        violated_by_connections(
+            None,
+            vec![
+                connection(Some(1), first_part),
+                connection(Some(3), second_part)
+            ]
+        ),
         None
     );
     let left_side_events = vec![
@@ -91,7 +100,10 @@ fn a_correct_watch_is_accepted_across_connections_and_with_selectors() {
         WatchEvent::InitialEnd(3),
     ];
     let rest = connection(Some(3), all_events()[2..].to_vec());
-    assert_eq!(violated_by_connections(None, vec![connection(None, initial_events), rest]), None);
+    assert_eq!(
+        violated_by_connections(None, vec![connection(None, initial_events), rest]),
+        None
+    );
 }
 
 #[test]
@@ -109,7 +121,10 @@ fn each_violated_guarantee_is_reported_by_name() {
         connection(Some(2), events),
         connection(Some(3), vec![added("a", 2, "left")]),
     ];
-    assert_eq!(violated_by_connections(None, backwards), Some(Guarantee::Ordered));
+    assert_eq!(
+        violated_by_connections(None, backwards),
+        Some(Guarantee::Ordered)
+    );
 
     let mut events = all_events();
     events.remove(3);
@@ -119,7 +134,10 @@ fn each_violated_guarantee_is_reported_by_name() {
         connection(Some(1), all_events()[..1].to_vec()),
         connection(Some(2), all_events()[2..].to_vec()),
     ];
-    assert_eq!(violated_by_connections(None, gap), Some(Guarantee::Resumable));
+    assert_eq!(
+        violated_by_connections(None, gap),
+        Some(Guarantee::Resumable)
+    );
 
     let events = vec![added("a", 2, "left"), WatchEvent::Bookmark(3)];
     assert_eq!(violated_by_events(events), Some(Guarantee::Bookmarkable));

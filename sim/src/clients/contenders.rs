@@ -68,7 +68,10 @@ impl<W: Environment> Contender<W> {
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         let mark = self.next_mark();
         Content {
-            labels: BTreeMap::from([pair(POOL_LABEL.0, POOL_LABEL.1), pair(SIDE_KEY, SIDES[side])]),
+            labels: BTreeMap::from([
+                pair(POOL_LABEL.0, POOL_LABEL.1),
+                pair(SIDE_KEY, SIDES[side]),
+            ]),
             data: BTreeMap::from([pair(MARK_KEY, &mark)]),
         }
     }
@@ -172,11 +175,7 @@ async fn send(client: &Client, name: &str, request: &Request) -> Result<Answer, 
             let object = config_map(name, content, Some(*base));
             Ok(written_answer(&client.put(&path, &object).await?))
         }
-        Request::Patch {
-            key,
-            value,
-            base,
-        } => {
+        Request::Patch { key, value, base } => {
             let mut change = json!({ "data": { key: value } });
             if let Some(base) = base {
                 change["metadata"] = json!({ "resourceVersion": base.to_string() });
@@ -195,7 +194,10 @@ async fn send(client: &Client, name: &str, request: &Request) -> Result<Answer, 
             Ok(Answer::Found(revision, content))
         }
         Request::List => {
-            let path = format!("{CONFIG_MAPS}?labelSelector={}%3D{}", POOL_LABEL.0, POOL_LABEL.1);
+            let path = format!(
+                "{CONFIG_MAPS}?labelSelector={}%3D{}",
+                POOL_LABEL.0, POOL_LABEL.1
+            );
             Ok(listed_answer(&client.get(&path).await?))
         }
     }

@@ -31,5 +31,5 @@ pub(crate) fn random_client(world: &impl Environment) -> (Client, String) {
     let machines = world.machines();
     let index = world.random_in(0..=machines.len() as u64 - 1);
     let name = machines[usize::try_from(index).expect("a small index fits into usize")].clone();
-    (world.client(&name).with_deadline(REQUEST_TIMEOUT), name)
+    (world.client(&name).with_timeout(REQUEST_TIMEOUT), name)
 }

@@ -37,7 +37,7 @@ async fn write_secret(world: impl Environment, node: String, round: u64, outage:
         "kind": "Secret",
         "metadata": { "name": format!("probe-{node}-{round}") },
     });
-    let client = world.client(&node).with_deadline(REQUEST_TIMEOUT);
+    let client = world.client(&node).with_timeout(REQUEST_TIMEOUT);
     // Errors are ignored, because only an acknowledged write ends the outage.
     if let Ok(written) = client.post(SECRETS, &object).await {
         world.measure_probe(outage, super::contenders::revision(&written));

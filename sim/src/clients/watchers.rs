@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use kagero::cli::client::{ClientError, Lines};
+use kagero::cli::client::{ClientError, WatchStream};
 use kagero::store::Revision;
 use serde_json::Value;
 use tokio::task::JoinHandle;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::contenders::{SIDE_KEY, SIDES, revision};
 use super::{CONFIG_MAPS, Environment, random_client};
 use crate::history::applied::Content;
-use crate::history::{Watch, Connection, WatchEvent, WatcherPosition};
+use crate::history::{Connection, Watch, WatchEvent, WatcherPosition};
 
 /// Number of watchers; those with an odd number select by label.
 const WATCHERS: usize = 4;
@@ -150,7 +150,9 @@ impl<W: Environment> Watcher<W> {
         );
         let end = match client.watch(&path).await {
             Ok(lines) => self.read_events(lines, &mut connection).await,
-            Err(error) if error.code() == Some(410) => self.on_gone(&error.to_string(), &mut connection),
+            Err(error) if error.code() == Some(410) => {
+                self.on_gone(&error.to_string(), &mut connection)
+            }
             Err(_) => ConnectionEnd::Resumable,
         };
         self.world.count("watch: connections", 1);
@@ -176,7 +178,11 @@ impl<W: Environment> Watcher<W> {
         ConnectionEnd::MustRestart
     }
 
-    async fn read_events(&mut self, mut lines: Lines, connection: &mut Connection) -> ConnectionEnd {
+    async fn read_events(
+        &mut self,
+        mut lines: WatchStream,
+        connection: &mut Connection,
+    ) -> ConnectionEnd {
         let duration = Duration::from_millis(
             self.world
                 .random_in(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1),
@@ -197,7 +203,7 @@ impl<W: Environment> Watcher<W> {
                     }
                     self.record_event(&event, connection);
                 }
-                Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
+                Err(ClientError::Timeout { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
                 Ok(None) | Err(_) => return ConnectionEnd::Resumable,
             }
         }

@@ -49,14 +49,7 @@ impl Cluster {
         let peer = |id: &PeerId| {
             let start = Start::Bootstrap(configuration.clone());
             let rng = StdRng::seed_from_u64(id.0);
-            Raft::new(
-                Config::default(),
-                *id,
-                cluster,
-                start,
-                Duration::ZERO,
-                rng,
-            )
+            Raft::new(Config::default(), *id, cluster, start, Duration::ZERO, rng)
         };
         Self {
             peers: members.iter().map(peer).collect(),
@@ -122,7 +115,10 @@ fn measure(batch_size: usize, seconds: u64) -> f64 {
     while began.elapsed() < Duration::from_secs(seconds) {
         proposal_number += 1;
         cluster.now += ROUND_DURATION;
-        cluster.step(leader, Input::Propose(proposal_number, vec![payload.clone(); batch_size]));
+        cluster.step(
+            leader,
+            Input::Propose(proposal_number, vec![payload.clone(); batch_size]),
+        );
         cluster.deliver_all();
         cluster.tick();
     }

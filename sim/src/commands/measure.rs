@@ -60,10 +60,7 @@ pub fn measure(args: &MeasureArgs) -> Result<bool> {
     }
     let mut out = std::io::stdout().lock();
     if args.json {
-        let results: Vec<Value> = results
-            .iter()
-            .map(|result| to_json(args, result))
-            .collect();
+        let results: Vec<Value> = results.iter().map(|result| to_json(args, result)).collect();
         writeln!(out, "{}", serde_json::to_string_pretty(&results)?)?;
     } else {
         write!(out, "{}", table(&results))?;

@@ -85,9 +85,16 @@ fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
         writeln!(out, "  {common_line}")?;
     }
     let end_marker = "(the trace has ended)".to_owned();
-    writeln!(out, "- {}", first_line.unwrap_or_else(|| end_marker.clone()))?;
+    writeln!(
+        out,
+        "- {}",
+        first_line.unwrap_or_else(|| end_marker.clone())
+    )?;
     writeln!(out, "+ {}", second_line.unwrap_or(end_marker))?;
-    writeln!(out, "{name} {seed}: two processes part at line {line_number}")?;
+    writeln!(
+        out,
+        "{name} {seed}: two processes part at line {line_number}"
+    )?;
     Ok(false)
 }
 

@@ -158,7 +158,9 @@ fn check_coverage(args: &RunArgs, scenarios: &[&'static Scenario], totals: &Tota
 }
 
 fn play_and_report(args: &RunArgs, jobs: &[Job<'_>]) -> Result<Totals> {
-    let bar = std::io::stderr().is_terminal().then(|| progress_bar(jobs.len()));
+    let bar = std::io::stderr()
+        .is_terminal()
+        .then(|| progress_bar(jobs.len()));
     let began = wall_clock_now();
     let mut totals = Totals::default();
     let mut print_error = None;
@@ -228,7 +230,10 @@ fn report(
     bar: Option<&ProgressBar>,
 ) -> Result<()> {
     let (name, seed) = (job.scenario.name, job.seed);
-    let (simulated, real) = (run_result.simulated.as_secs_f64(), run_result.took.as_secs_f64());
+    let (simulated, real) = (
+        run_result.simulated.as_secs_f64(),
+        run_result.took.as_secs_f64(),
+    );
     let mut text = Vec::new();
     if args.verbose {
         let traced = play_with(job.scenario, seed, job.schedule, WITH_TRACE);
@@ -309,7 +314,11 @@ fn explain_failure(args: &RunArgs, scenario: &'static Scenario, seed: u64) -> Re
         fails
     });
     let failure = play_with(scenario, seed, Some(&smallest), WITHOUT_TRACE).failure;
-    println!("{} of {} faults are needed:", smallest.len(), full_schedule.len());
+    println!(
+        "{} of {} faults are needed:",
+        smallest.len(),
+        full_schedule.len()
+    );
     for planned in smallest.faults() {
         println!("  {planned}");
     }

@@ -92,11 +92,14 @@ impl World {
         };
         let applied = (leader.machine.applied, &leader.machine.store);
         let state_verdict = self.state_checker.compare(id, &leader.machine.store);
-        let durability_verdict = self
-            .clients
-            .acknowledged
-            .check(&self.state_checker.model, &self.history, applied);
-        for (property, verdict) in [("state_machine", state_verdict), ("acknowledged", durability_verdict)] {
+        let durability_verdict =
+            self.clients
+                .acknowledged
+                .check(&self.state_checker.model, &self.history, applied);
+        for (property, verdict) in [
+            ("state_machine", state_verdict),
+            ("acknowledged", durability_verdict),
+        ] {
             if let Err(text) = verdict {
                 self.fail(property, text);
             }

@@ -53,7 +53,8 @@ impl Clients {
 
     /// Forgets the requests to a peer that died.
     pub(super) fn forget(&mut self, peer: PeerId) {
-        self.waiting.retain(|(asked_peer, _), _| *asked_peer != peer);
+        self.waiting
+            .retain(|(asked_peer, _), _| *asked_peer != peer);
         self.reads.forget(peer);
     }
 }
@@ -102,7 +103,8 @@ impl World {
             .peers
             .get(&to)
             .is_some_and(|p| p.raft.leader() == Some(to));
-        self.coverage.increment_if(Counter::ProposedToFollower, !is_leader);
+        self.coverage
+            .increment_if(Counter::ProposedToFollower, !is_leader);
         let tag = self.clients.next_number();
         let unacknowledged = &self.clients.unacknowledged;
         let payloads = numbers
@@ -152,7 +154,12 @@ impl World {
         }
         let mut compare = Vec::new();
         if self.rng.random_ratio(1, 3) {
-            let current_revision = self.state_checker.model.rows.get(first).map_or(0, |row| row.mod_revision);
+            let current_revision = self
+                .state_checker
+                .model
+                .rows
+                .get(first)
+                .map_or(0, |row| row.mod_revision);
             // An offset of 1 makes the comparison fail, unless the key changes in the meantime.
             let revision_offset = u64::from(self.rng.random_ratio(1, 3));
             compare.push(Compare {
@@ -183,7 +190,10 @@ impl World {
     /// Asks a peer for a linearizable read.
     pub(super) fn read(&mut self, peer: PeerId) {
         let tag = self.clients.next_number();
-        let lower_bounds = (self.history.committed_up_to(), self.state_checker.model.revision);
+        let lower_bounds = (
+            self.history.committed_up_to(),
+            self.state_checker.model.revision,
+        );
         self.clients.reads.on_request(tag, peer, lower_bounds);
         self.step(peer, Input::Read(tag), Cause::new(CauseKind::Other));
     }
@@ -287,7 +297,8 @@ impl World {
                 .increment_if(Counter::ReadForwarded, answer.is_ok() && !is_leader);
             self.clients.reads.on_answer(tag, peer, answer.ok())?;
         }
-        if let Some(StateMachine { store, applied, .. }) = self.peers.get(&peer).map(|p| &p.machine) {
+        if let Some(StateMachine { store, applied, .. }) = self.peers.get(&peer).map(|p| &p.machine)
+        {
             let progress = (*applied, store.revision());
             let served = self.clients.reads.serve(peer, progress)?;
             self.coverage.add(Counter::ReadServed, served);

@@ -125,7 +125,11 @@ impl Coverage {
         for (counter, before, after) in [
             (Counter::PreVotesAsked, before.pre_votes, after.pre_votes),
             (Counter::ElectionStarted, before.elections, after.elections),
-            (Counter::ElectionWon, before.elections_won, after.elections_won),
+            (
+                Counter::ElectionWon,
+                before.elections_won,
+                after.elections_won,
+            ),
             (Counter::QuorumLost, before.quorums_lost, after.quorums_lost),
             (
                 Counter::AppendRefused,
@@ -147,7 +151,11 @@ impl Coverage {
                 before.dropped_recipient,
                 after.dropped_recipient,
             ),
-            (Counter::DroppedTerm, before.dropped_term, after.dropped_term),
+            (
+                Counter::DroppedTerm,
+                before.dropped_term,
+                after.dropped_term,
+            ),
         ] {
             self.add(counter, after - before);
         }

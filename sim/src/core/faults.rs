@@ -75,7 +75,9 @@ impl World {
 
     /// Reports to a peer that another peer is unreachable. The report may be wrong, as with a real transport.
     fn report_unreachable(&mut self) {
-        if let (Some(observer), Some(unreachable_peer)) = (self.random_running_peer(), self.random_running_peer()) {
+        if let (Some(observer), Some(unreachable_peer)) =
+            (self.random_running_peer(), self.random_running_peer())
+        {
             self.coverage.increment(Counter::FalseUnreachableReport);
             self.step(
                 observer,
@@ -137,7 +139,8 @@ impl World {
         }
         let is_leader = self.peers[&victim].raft.role() == Role::Leader;
         self.coverage.increment(Counter::Crashed);
-        self.coverage.increment_if(Counter::CrashedLeader, is_leader);
+        self.coverage
+            .increment_if(Counter::CrashedLeader, is_leader);
         self.note(|_| format!("n{} dies", victim.0));
         self.peers.remove(&victim);
         self.dead.insert(victim);
@@ -227,7 +230,8 @@ impl World {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
-        let (reading, rate_per_mille) = (peer.clock.local_time_at(now), peer.clock.rate_per_mille());
+        let (reading, rate_per_mille) =
+            (peer.clock.local_time_at(now), peer.clock.rate_per_mille());
         let new_reading = if is_ahead {
             reading + distance
         } else {
@@ -241,7 +245,12 @@ impl World {
             Counter::ClockBack
         };
         self.coverage.increment(counter);
-        self.note(|_| format!("n{}'s clock jumps from {reading:?} to {new_reading:?}", id.0));
+        self.note(|_| {
+            format!(
+                "n{}'s clock jumps from {reading:?} to {new_reading:?}",
+                id.0
+            )
+        });
     }
 
     /// Delivers a message to the wrong peer, as happens when an address is reused.

@@ -10,7 +10,7 @@ use kagero::raft::{
     Ready, Role, Snapshot, Term,
 };
 
-use super::checkers::{StateBefore, Cause};
+use super::checkers::{Cause, StateBefore};
 
 /// The log of one peer, as the terms of its entries. It keeps entries that the peer has compacted.
 #[derive(Clone, Debug)]
@@ -220,7 +220,11 @@ impl PeerLog {
     /// Records an entry. If it replaces an entry of another term, all later entries are removed.
     fn write(&mut self, index: Index, term: Term) {
         let offset = (index - self.start - 1) as usize;
-        if self.terms.get(offset).is_some_and(|recorded| *recorded != term) {
+        if self
+            .terms
+            .get(offset)
+            .is_some_and(|recorded| *recorded != term)
+        {
             self.terms.truncate(offset);
         }
         if offset == self.terms.len() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero::raft::{Candidate, Change, Input, Limits, PeerId, plan_membership};
+use kagero::raft::{Change, Input, MemberCandidate, MembershipLimits, PeerId, plan_membership};
 use rand::Rng;
 use rand::seq::IteratorRandom;
 
@@ -52,7 +52,9 @@ impl World {
                 };
                 let members: Vec<PeerId> = configuration.members().filter(is_eligible).collect();
                 let voter_count = self.rng.random_range(1..=5);
-                let voters = members.into_iter().choose_multiple(&mut self.rng, voter_count);
+                let voters = members
+                    .into_iter()
+                    .choose_multiple(&mut self.rng, voter_count);
                 Change::SetVoters(voters.into_iter().collect())
             }
         };
@@ -77,28 +79,29 @@ impl World {
         let status = node.raft.status(node.local_time);
         let living = self.peers.keys().map(|peer| (*peer, false));
         let dead = self.dead.iter().map(|peer| (*peer, true));
-        let candidates: BTreeMap<PeerId, Candidate> = living
+        let candidates: BTreeMap<PeerId, MemberCandidate> = living
             .chain(dead)
             .map(|(peer, proven_dead)| {
-                let candidate = Candidate {
+                let candidate = MemberCandidate {
                     proven_dead,
                     may_vote: true,
                     name: format!("n{}", peer.0),
                     contact: contact(peer),
-                    ..Candidate::default()
+                    ..MemberCandidate::default()
                 };
                 (peer, candidate)
             })
             .collect();
-        let limits = Limits {
+        let limits = MembershipLimits {
             standbys_max: STANDBYS_MAX,
             member_silent_max: MEMBER_SILENT_MAX,
-            ..Limits::default()
+            ..MembershipLimits::default()
         };
         if let Some(change) = plan_membership(&status, &candidates, VOTERS_WANTED, &limits) {
             self.coverage.increment(Counter::PlannedChange);
             let old_voters = &status.configuration.voters;
-            let is_promotion = matches!(&change, Change::SetVoters(new) if !new.is_subset(old_voters));
+            let is_promotion =
+                matches!(&change, Change::SetVoters(new) if !new.is_subset(old_voters));
             self.coverage.increment_if(Counter::Promoted, is_promotion);
             let input = Input::Reconfigure(UNUSED_TAG, change);
             self.step(leader, input, Cause::new(CauseKind::Plan));

@@ -58,7 +58,11 @@ impl Queue {
     pub fn push(&mut self, at: Duration, event: Event) {
         self.pushed_count += 1;
         let sequence = self.pushed_count;
-        self.events.push(Reverse(ScheduledEvent { at, sequence, event }));
+        self.events.push(Reverse(ScheduledEvent {
+            at,
+            sequence,
+            event,
+        }));
     }
 
     /// The time of the next event.
@@ -76,9 +80,11 @@ impl Queue {
 
     /// All messages in flight, in no particular order.
     pub fn messages(&self) -> impl Iterator<Item = &Envelope> {
-        self.events.iter().filter_map(|Reverse(scheduled)| match &scheduled.event {
-            Event::Arrive(envelope, _) => Some(&**envelope),
-            _ => None,
-        })
+        self.events
+            .iter()
+            .filter_map(|Reverse(scheduled)| match &scheduled.event {
+                Event::Arrive(envelope, _) => Some(&**envelope),
+                _ => None,
+            })
     }
 }

@@ -39,7 +39,8 @@ impl Clock {
     /// The true time at which the clock shows `local_time`.
     pub fn true_time_of(&self, local_time: Duration) -> Duration {
         let remaining = nanos(local_time.saturating_sub(self.reading));
-        self.set_at + Duration::from_nanos((remaining * 1_000).div_ceil(u64::from(self.rate_per_mille)))
+        self.set_at
+            + Duration::from_nanos((remaining * 1_000).div_ceil(u64::from(self.rate_per_mille)))
     }
 
     /// Sets the clock and its rate.

@@ -90,12 +90,20 @@ impl Parameters {
             has_constant_latency: rng.random_ratio(1, 4),
             crash_chance: pick(rng, &[0, 5, 30]),
             pause_chance: pick(rng, &[0, 0, 10, 40]),
-            membership_change_chance: if follows_plan { 0 } else { pick(rng, &[0, 30, 150]) },
+            membership_change_chance: if follows_plan {
+                0
+            } else {
+                pick(rng, &[0, 30, 150])
+            },
             cut_chance: pick(rng, &[0, 20, 100]),
             repair_chance: pick(rng, &[20, 60]),
             // Runs that follow the membership plan have no clock jumps. Before a promotion the plan waits one second on
             // the leader's clock, and a checker relies on that second being exact.
-            clock_jump_chance: if follows_plan { 0 } else { pick(rng, &[0, 0, 10]) },
+            clock_jump_chance: if follows_plan {
+                0
+            } else {
+                pick(rng, &[0, 0, 10])
+            },
             transfer_chance: pick(rng, &[0, 10, 40, 250]),
             foreign_message_chance: pick(rng, &[0, 5, 20]),
             has_clock_skew: !follows_plan && rng.random_ratio(1, 4),

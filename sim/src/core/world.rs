@@ -15,12 +15,14 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
 use super::checkers::state_machine::{HISTORY_BOUNDS, StateMachineChecker};
-use super::checkers::{StateBefore, Cause, CauseKind, Checkers, Step, Verdicts, Violation, is_quorum};
+use super::checkers::{
+    Cause, CauseKind, Checkers, StateBefore, Step, Verdicts, Violation, is_quorum,
+};
 use super::clients::Clients;
-use super::coverage::{Coverage, Counter};
-use super::history::{History, PeerLog, LogChanges};
+use super::coverage::{Counter, Coverage};
+use super::history::{History, LogChanges, PeerLog};
 use super::network::{Event, Queue};
-use super::peer::{CORRECT_RATE, Clock, StateMachine, Peer};
+use super::peer::{CORRECT_RATE, Clock, Peer, StateMachine};
 use super::trace::{self, Sink};
 use super::weather::{self, Parameters};
 
@@ -172,7 +174,11 @@ impl World {
     fn next_at(&self) -> Duration {
         let running = self.peers.values().filter(|peer| !peer.paused);
         let next_tick = running.map(|peer| peer.next_tick_at).min();
-        let times = [Some(self.next_request_at), Some(self.next_fault_at), next_tick];
+        let times = [
+            Some(self.next_request_at),
+            Some(self.next_fault_at),
+            next_tick,
+        ];
         let times = times.into_iter().chain([self.queue.next_at()]);
         times.flatten().min().unwrap_or(Duration::MAX)
     }
@@ -215,7 +221,8 @@ impl World {
             return self.coverage.increment(Counter::BlockedByCut);
         }
         let newest = self.newest_arrival.entry(link).or_default();
-        self.coverage.increment_if(Counter::Reordered, number < *newest);
+        self.coverage
+            .increment_if(Counter::Reordered, number < *newest);
         *newest = number.max(*newest);
         match self.peers.get_mut(&envelope.to) {
             Some(peer) if peer.paused => peer.inbox.push(envelope),
@@ -248,7 +255,11 @@ impl World {
             return;
         };
         self.steps += 1;
-        let input_text = self.sink.is_some().then(|| trace::describe_input(&input)).flatten();
+        let input_text = self
+            .sink
+            .is_some()
+            .then(|| trace::describe_input(&input))
+            .flatten();
         let before = StateBefore::of(&peer.raft);
         let counters = peer.raft.counters().clone();
         peer.local_time = peer.local_time.max(peer.clock.local_time_at(self.now));
@@ -291,9 +302,9 @@ impl World {
         };
         let mut applied = Vec::with_capacity(ready.committed.len());
         for entry in &ready.committed {
-            let (outcome, verdict) = self
-                .state_checker
-                .apply(id, &mut peer.machine, entry, &self.history);
+            let (outcome, verdict) =
+                self.state_checker
+                    .apply(id, &mut peer.machine, entry, &self.history);
             self.verdicts.record("state_machine", verdict)?;
             self.history.commit(entry, term);
             applied.push(outcome);
@@ -396,7 +407,9 @@ impl World {
         // A late TimeoutNow does more harm than other late messages, so TimeoutNow is delayed more often.
         let may_delay_timeout_now =
             self.parameters.long_delay_chance > 0 && envelope.message == Message::TimeoutNow;
-        if self.chance_per_mille(self.parameters.long_delay_chance) || may_delay_timeout_now && self.chance_per_mille(300) {
+        if self.chance_per_mille(self.parameters.long_delay_chance)
+            || may_delay_timeout_now && self.chance_per_mille(300)
+        {
             self.coverage.increment(Counter::VeryLate);
             latency += weather::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
         }

@@ -98,7 +98,9 @@ impl EpochStart {
                 .filter_map(|(key, record)| Some((name(key)?, to_state(record))))
                 .collect(),
             origins: restore.into_iter().chain(recovery).collect(),
-            committed: began_record.and_then(|began_record| std::str::from_utf8(&began_record.value).ok()?.parse().ok()),
+            committed: began_record.and_then(|began_record| {
+                std::str::from_utf8(&began_record.value).ok()?.parse().ok()
+            }),
         }
     }
 }

@@ -80,7 +80,10 @@ pub struct EventCounter {
 
 impl EventCounter {
     /// Adds the final counts of a process that has ended.
-    pub fn add_ended_process<'a>(&mut self, final_counts: impl IntoIterator<Item = (&'a str, u64)>) {
+    pub fn add_ended_process<'a>(
+        &mut self,
+        final_counts: impl IntoIterator<Item = (&'a str, u64)>,
+    ) {
         self.ended_processes.add_all(final_counts);
     }
 

@@ -87,7 +87,9 @@ impl Meter {
 
     /// Records that a process dies; `states` is the state of all processes, including this one.
     pub(crate) fn on_death(&mut self, now: Duration, id: PeerId, states: &[ProcessState<'_>]) {
-        let newest = states.iter().max_by_key(|(soft_state, _)| epoch_and_term(soft_state));
+        let newest = states
+            .iter()
+            .max_by_key(|(soft_state, _)| epoch_and_term(soft_state));
         let Some((newest, _)) = leader(states).or(newest.copied()) else {
             return;
         };
@@ -108,7 +110,10 @@ impl Meter {
 
     /// Starts to measure a recovery. Call it when all preconditions of the recovery are met.
     pub(crate) fn on_recovery(&mut self, now: Duration, states: &[ProcessState<'_>]) {
-        let highest_now = states.iter().map(|(soft_state, _)| epoch_and_term(soft_state)).max();
+        let highest_now = states
+            .iter()
+            .map(|(soft_state, _)| epoch_and_term(soft_state))
+            .max();
         let (epoch, _) = self.highest_term.max(highest_now.unwrap_or_default());
         // With `Term::MAX`, only a leader of a later epoch ends the outage.
         self.begin_outage(Figure::RecoveryTime, now, (epoch, Term::MAX));
@@ -129,7 +134,9 @@ impl Meter {
         self.acknowledged_at.insert(revision, now);
         let figures = &mut self.figures;
         self.outages.retain(|outage| {
-            let is_served = outage.takeover_revision.is_some_and(|after| revision > after);
+            let is_served = outage
+                .takeover_revision
+                .is_some_and(|after| revision > after);
             if is_served {
                 figures.add_time(outage.figure, now.saturating_sub(outage.since));
             }
@@ -174,7 +181,9 @@ impl Meter {
         let Some(disaster_at) = self.disaster_at else {
             return;
         };
-        let acknowledged_at = lost.iter().filter_map(|revision| self.acknowledged_at.get(revision));
+        let acknowledged_at = lost
+            .iter()
+            .filter_map(|revision| self.acknowledged_at.get(revision));
         let oldest = acknowledged_at.min().copied().unwrap_or(disaster_at);
         let age = disaster_at.saturating_sub(oldest);
         self.figures.add_time(Figure::RecoveryPoint, age);

@@ -93,7 +93,10 @@ impl Trace {
 
     fn push(&self, at: Duration, host: &str, text: &str) {
         self.with_recording(|recording| {
-            let columns = recording.columns.get(host).map_or(NO_COLUMNS, String::as_str);
+            let columns = recording
+                .columns
+                .get(host)
+                .map_or(NO_COLUMNS, String::as_str);
             let line = format!("{:>10.3} {host:<6} {columns} {text}", at.as_secs_f64());
             recording.lines.push(line);
         });

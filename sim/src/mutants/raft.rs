@@ -297,8 +297,8 @@ pub const MUTANTS: &[Mutant] = &[
             ),
             (
                 PROGRESS,
-                "(left > 0 && self.inflight.len() < config.inflight_messages_max)",
-                "(left > 0)",
+                "(free_bytes > 0 && self.inflight.len() < config.inflight_messages_max)",
+                "(free_bytes > 0)",
             ),
         ],
     ),
@@ -364,8 +364,8 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             READ,
-            "                return leadership.readers.own.push(tag);",
-            "                return match &mut leadership.current_round {\n                    Some(round) => round.readers.own.push(tag),\n                    None => leadership.readers.own.push(tag),\n                };",
+            "                return leadership.reads.own.push(tag);",
+            "                return match &mut leadership.current_round {\n                    Some(round) => round.reads.own.push(tag),\n                    None => leadership.reads.own.push(tag),\n                };",
         )],
     ),
     mutant(
@@ -374,8 +374,8 @@ pub const MUTANTS: &[Mutant] = &[
         5_000,
         &[(
             READ,
-            "        if batch != self.forwarding.batch {",
-            "        if batch > self.forwarding.batch {",
+            "        if batch != self.forwarded_reads.batch {",
+            "        if batch > self.forwarded_reads.batch {",
         )],
     ),
     mutant(

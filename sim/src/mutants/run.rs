@@ -105,7 +105,11 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
             findings.add(mutant.name, &seeds_by_property);
         }
         let seconds = started_at.elapsed().as_secs_f64();
-        writeln!(out, "{}", format_row(mutant, verdict, &seeds_by_property, seconds))?;
+        writeln!(
+            out,
+            "{}",
+            format_row(mutant, verdict, &seeds_by_property, seconds)
+        )?;
     }
     build.write_sources(None)?;
     let seconds = all_started_at.elapsed().as_secs_f64();
@@ -126,14 +130,24 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
     for failure in &failures {
         writeln!(out, "FAILED: {failure}")?;
     }
-    writeln!(out, "\n{caught_count} of {mutant_count} caught, in {seconds:.0} s")?;
+    writeln!(
+        out,
+        "\n{caught_count} of {mutant_count} caught, in {seconds:.0} s"
+    )?;
     Ok(caught_count == mutant_count && failures.is_empty())
 }
 
 /// A mutant's line in the table.
-fn format_row(mutant: &Mutant, verdict: Verdict, seeds_by_property: &SeedsByProperty, seconds: f64) -> String {
+fn format_row(
+    mutant: &Mutant,
+    verdict: Verdict,
+    seeds_by_property: &SeedsByProperty,
+    seconds: f64,
+) -> String {
     let (found_by, seeds) = match verdict {
-        Verdict::Caught { seeds, property, .. } => (property, seeds.to_string()),
+        Verdict::Caught {
+            seeds, property, ..
+        } => (property, seeds.to_string()),
         Verdict::NotCaught => ("NOTHING".into(), "–".into()),
         Verdict::ProbeFailed(text) => (format!("BROKEN: {text}"), "–".into()),
     };
@@ -144,7 +158,9 @@ fn format_row(mutant: &Mutant, verdict: Verdict, seeds_by_property: &SeedsByProp
         ..
     } = mutant;
     let by_property = format_cell(seeds_by_property);
-    format!("| {name} | {description} | {found_by} | {seeds} | {budget} | {by_property} | {seconds:.0} |")
+    format!(
+        "| {name} | {description} | {found_by} | {seeds} | {budget} | {by_property} | {seconds:.0} |"
+    )
 }
 
 /// The small crate in which mutants are built, with its sources.
@@ -203,7 +219,11 @@ impl MutantBuild {
         self.write_sources(None)?;
         match self.build_and_probe(UNMUTATED_SEEDS, None)? {
             Verdict::NotCaught => {}
-            Verdict::Caught { seeds, property, text } => {
+            Verdict::Caught {
+                seeds,
+                property,
+                text,
+            } => {
                 bail!("without any mutant, seed {seeds} fails: {property}: {text}")
             }
             Verdict::ProbeFailed(text) => bail!("without any mutant: {text}"),
@@ -212,7 +232,9 @@ impl MutantBuild {
         let output = self.run_probe(&[&seeds, "--alone", &seeds])?;
         match parse_probe_output(&output) {
             Some(seeds_by_property) if seeds_by_property.is_empty() => Ok(()),
-            Some(seeds_by_property) => bail!("without any mutant: {}", format_cell(&seeds_by_property)),
+            Some(seeds_by_property) => {
+                bail!("without any mutant: {}", format_cell(&seeds_by_property))
+            }
             None => bail!("without any mutant the probe died: {output}"),
         }
     }
@@ -236,7 +258,9 @@ impl MutantBuild {
         if !cargo_output.status.success() {
             let output = String::from_utf8_lossy(&cargo_output.stderr);
             let error = output.lines().find(|line| line.starts_with("error"));
-            return Ok(Verdict::ProbeFailed(error.unwrap_or("it does not build").into()));
+            return Ok(Verdict::ProbeFailed(
+                error.unwrap_or("it does not build").into(),
+            ));
         }
         let budget = budget.to_string();
         let output = match only_property {

@@ -9,12 +9,12 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero::actors::membership::certificate::Worker;
+use kagero::actors::membership::certificate::CertificateRenewer;
 use kagero::env::Env;
 use kagero::env::entropy::Entropy;
 use kagero::env::machine::NoMachine;
 use kagero::env::objects::Objects;
-use kagero::env::workers::Workers;
+use kagero::env::workers::WorkerThreads;
 use kagero::node::{self, Options};
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ use crate::clients;
 use crate::history::applied;
 use crate::run::settle;
 use crate::world::edges::{
-    FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber, CORRECT_RATE_PERCENT, credentials,
+    CORRECT_RATE_PERCENT, FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber, credentials,
 };
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
@@ -122,7 +122,7 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
         }),
         checkpoint: Rc::new(machine.clone()),
         cloud,
-        workers: Workers::none(),
+        workers: WorkerThreads::none(),
     };
     let options = node_options(plan, &name, machine_id, boot_id);
     let worker = enable_tls(&world, &mut env, &options).await?;
@@ -137,7 +137,7 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
     };
     world.set_process(&name, Some(process));
     applied::record_replica(world.clone(), name.clone(), node.watch, node.cluster_view).await;
-    let mut exit_reason = node.ended;
+    let mut exit_reason = node.exit_reason;
     let reason = match exit_reason.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone(),
         Err(_) => None,
@@ -157,7 +157,7 @@ async fn enable_tls(
     world: &World,
     env: &mut Env,
     options: &Options,
-) -> turmoil::Result<Option<Worker>> {
+) -> turmoil::Result<Option<CertificateRenewer>> {
     if world.plan().tls_workers.is_none() {
         return Ok(None);
     }

@@ -139,5 +139,9 @@ pub type Divergence = (usize, Option<String>, Option<String>);
 pub fn divergence(first: &[String], second: &[String]) -> Option<Divergence> {
     let line_count = first.len().max(second.len());
     let index = (0..line_count).find(|index| first.get(*index) != second.get(*index))?;
-    Some((index + 1, first.get(index).cloned(), second.get(index).cloned()))
+    Some((
+        index + 1,
+        first.get(index).cloned(),
+        second.get(index).cloned(),
+    ))
 }

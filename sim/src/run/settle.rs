@@ -17,7 +17,7 @@ use crate::world::{Plan, World};
 
 /// An idle cluster must write nothing for this long. This detects two controllers that keep reacting to each other.
 const QUIET_TIME: Duration = Duration::from_secs(3);
-/// Number of standbys that a cluster keeps beside its voters (`raft::Limits`).
+/// Number of standbys that a cluster keeps beside its voters (`raft::MembershipLimits`).
 const STANDBYS: usize = 2;
 
 /// Waits until the cluster has settled, and checks what can be checked only at the end.
@@ -117,9 +117,7 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
 /// The replicas' revision, if all wanted replicas exist and have the same revision.
 fn common_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
     let views = world.cluster_views();
-    let mut revisions = views
-        .values()
-        .map(|replica| replica.view.revision());
+    let mut revisions = views.values().map(|replica| replica.view.revision());
     let first_revision = revisions.next()?;
     (views.len() == replicas_wanted && revisions.all(|revision| revision == first_revision))
         .then_some(first_revision)

@@ -13,7 +13,7 @@ use kagero::agent::{
     ContainerRecord, ContainerState, Exit, Inventory, PodRef, SandboxRecord, Volume,
 };
 use kagero::env::checkpoint::Checkpoint;
-use kagero::env::data_plane::{Backends, Binding, Machines, PodPolicies};
+use kagero::env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
 
 use crate::world::API_PORT;
 use crate::world::edges::{PauseSwitch, SimClock};
@@ -53,7 +53,7 @@ pub struct Contents {
     /// The backends of each Service.
     pub services: BTreeMap<Binding, Backends>,
     /// The routes to other machines' pods.
-    pub routes: Machines,
+    pub routes: MachineRoutes,
     /// The NetworkPolicy rules of the pods on this machine; `None` if all connections are allowed.
     pub policies: Option<PodPolicies>,
     /// Running containers that the agent stopped, until a checker takes them.

@@ -108,7 +108,10 @@ impl Plan {
 
     /// The zone of a machine, if there are zones.
     pub fn zone(&self, machine: &str) -> Option<String> {
-        let index = self.machine_names().iter().position(|name| name == machine)?;
+        let index = self
+            .machine_names()
+            .iter()
+            .position(|name| name == machine)?;
         Some(format!("z{}", index.checked_rem(self.zones)? + 1))
     }
 }

@@ -55,7 +55,9 @@ fn classify_action(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bo
         DriverAction::Slow(name, latency_ms) => (from_ref(name), ("slowness", *latency_ms > 0)),
         DriverAction::Pause(name) => (from_ref(name), ("pause", true)),
         DriverAction::Resume(name) => (from_ref(name), ("pause", false)),
-        DriverAction::Skew(name, percent, _) => (from_ref(name), ("skew", *percent != CORRECT_RATE_PERCENT)),
+        DriverAction::Skew(name, percent, _) => {
+            (from_ref(name), ("skew", *percent != CORRECT_RATE_PERCENT))
+        }
         DriverAction::CorrectClock(name, _) => (from_ref(name), ("skew", false)),
     };
     (names.iter().map(String::as_str).collect(), Some(transition))
@@ -76,7 +78,8 @@ impl QuietPeriod {
             }
             DriverAction::ReturnMachine(name) => {
                 let notice_time = self.notice_times.remove(name);
-                self.finished_terminations.extend(notice_time.map(|announced_at| (announced_at, now)));
+                self.finished_terminations
+                    .extend(notice_time.map(|announced_at| (announced_at, now)));
             }
             _ => {}
         }
@@ -155,7 +158,9 @@ impl QuietPeriod {
     /// the controller deletes some of the replacements.
     pub(crate) fn may_be_surplus(&self, now: Duration, started_at: Duration) -> bool {
         let mut finished_terminations = self.finished_terminations.iter();
-        finished_terminations.any(|(announced_at, returned_at)| *announced_at <= started_at && now <= *returned_at + GRACE_PERIOD)
+        finished_terminations.any(|(announced_at, returned_at)| {
+            *announced_at <= started_at && now <= *returned_at + GRACE_PERIOD
+        })
     }
 }
 
@@ -243,7 +248,10 @@ mod tests {
         quiet_period.on_served(at(11));
         quiet_period.mark_able_to_serve(at(20));
         assert_eq!(
-            (quiet_period.able_to_serve_since(), quiet_period.first_served_at()),
+            (
+                quiet_period.able_to_serve_since(),
+                quiet_period.first_served_at()
+            ),
             (Some(at(20)), None)
         );
         assert_eq!(

@@ -1,8 +1,9 @@
 //! [`Admission`] calls every admission webhook that is registered for a write, and then submits the write.
 //!
-//! Planning a write means computing its changes to the store (`resource/outside.rs`). The write is planned again after
-//! each webhook response, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in
-//! the meantime, the webhooks are called again with the new object.
+//! Planning a write means computing its changes to the store. Planning also yields the *questions*: the requests that
+//! must be sent to webhooks (`resource/outside.rs`). The write is planned again after the webhooks have answered, so no
+//! lock is held and no queue is blocked while a webhook is slow. If the object changes in the meantime, the webhooks
+//! are called again with the new object.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::webhooks::Webhooks;
 use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{Consistency, Consult, Submit};
+use crate::actors::protocol::messages::{Consistency, GetWebhookCalls, Submit};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::resource::outside::{Answers, Question};
@@ -27,32 +28,32 @@ use crate::resource::{Reply, Request, Status};
 /// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent webhook calls for one write. Only deleting a collection needs so many calls.
-const CALLS_MAX: usize = 16;
+const CONCURRENT_CALLS_MAX: usize = 16;
 /// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
-const SUBMITS_MAX: usize = 8;
-/// The maximum memory of the questions and answers of all writes on this node, in bytes. A write holds no seat while it
-/// waits for webhooks, so thousands of writes may wait.
-const HELD_BYTES_MAX: usize = 192 << 20;
+const SUBMIT_ATTEMPTS_MAX: usize = 8;
+/// The maximum memory of the questions and answers of all writes on this node, in bytes. While a write waits for
+/// webhooks, it does not count towards the API's concurrency limit, so thousands of writes may wait.
+const RESERVED_BYTES_MAX: usize = 192 << 20;
 /// Questions or answers of one write up to this size, in bytes, are accepted even if other writes use up the limit.
-const SMALL_BYTES: usize = 64 << 10;
+const ALWAYS_ALLOWED_BYTES: usize = 64 << 10;
 
-/// Memory that one write holds. It is subtracted from the node's total when this is dropped.
-struct Held {
+/// Memory that one write holds. Dropping the reservation subtracts its bytes from the node's total.
+struct MemoryReservation {
     total: Rc<Cell<usize>>,
     bytes: usize,
 }
 
-impl Held {
+impl MemoryReservation {
     fn new(total: &Rc<Cell<usize>>) -> Self {
         let total = total.clone();
         Self { total, bytes: 0 }
     }
 
-    /// Counts more bytes. Fails if the node's limit is reached.
+    /// Reserves more bytes. Fails if both the node's limit and [`ALWAYS_ALLOWED_BYTES`] are exceeded.
     fn add(&mut self, bytes: usize) -> Result<(), Status> {
         self.bytes += bytes;
         self.total.set(self.total.get() + bytes);
-        if self.bytes > SMALL_BYTES && self.total.get() > HELD_BYTES_MAX {
+        if self.bytes > ALWAYS_ALLOWED_BYTES && self.total.get() > RESERVED_BYTES_MAX {
             let why = "the requests to admission webhooks and their answers take too much memory on this node";
             return Err(Status::too_many_requests(why, 1));
         }
@@ -60,7 +61,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.total.set(self.total.get() - self.bytes);
     }
@@ -73,19 +74,19 @@ fn question_bytes(question: &Question) -> usize {
 /// Runs writes through the admission webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Admission {
-    consult: Recipient<Consult>,
+    consult: Recipient<GetWebhookCalls>,
     submit: Recipient<Submit>,
     webhooks: Webhooks,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     /// The memory of all questions and answers, in bytes.
-    held_bytes: Rc<Cell<usize>>,
+    reserved_bytes: Rc<Cell<usize>>,
 }
 
 impl Admission {
     /// Creates the service. It asks `consult` which webhooks a write needs, and sends the admitted write to `submit`.
     pub fn new(
-        consult: Recipient<Consult>,
+        consult: Recipient<GetWebhookCalls>,
         submit: Recipient<Submit>,
         webhooks: Webhooks,
         clock: Rc<dyn Clock>,
@@ -97,7 +98,7 @@ impl Admission {
             webhooks,
             clock,
             entropy,
-            held_bytes: Rc::default(),
+            reserved_bytes: Rc::default(),
         }
     }
 
@@ -122,11 +123,11 @@ impl Admission {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
-        let mut held = Held::new(&self.held_bytes);
-        for _ in 0..SUBMITS_MAX {
+        let mut answers_memory = MemoryReservation::new(&self.reserved_bytes);
+        for _ in 0..SUBMIT_ATTEMPTS_MAX {
             self.call_webhooks(
                 &mut request,
-                &mut held,
+                &mut answers_memory,
                 consistency,
                 deadline,
                 &acquire_permit,
@@ -137,6 +138,7 @@ impl Admission {
             let replies = replies.await;
             let reply = replies.map_err(|_| stopping())?.pop();
             match reply.unwrap_or_else(|| Err(stopping())) {
+                // The object has changed since the webhooks were called. Call them again, with the newest state.
                 Err(status) if status.is_awaiting_webhook() => {
                     consistency = Consistency::Linearizable;
                 }
@@ -151,10 +153,10 @@ impl Admission {
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        let mut held = Held::new(&self.held_bytes);
+        let mut answers_memory = MemoryReservation::new(&self.reserved_bytes);
         self.call_webhooks(
             &mut request,
-            &mut held,
+            &mut answers_memory,
             consistency,
             deadline,
             &async || Ok(()),
@@ -162,42 +164,43 @@ impl Admission {
         .await
     }
 
-    /// Calls webhooks until the request has all the responses that it needs. `held` counts their memory.
+    /// Calls webhooks until the request has all the answers that it needs. The answers are stored in
+    /// `request.options.heard`, and their size is added to `answers_memory`.
     async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
-        held: &mut Held,
+        answers_memory: &mut MemoryReservation,
         consistency: Consistency,
         deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         if request.options.heard.is_none() {
-            let responses = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
-            Arc::make_mut(request).options.heard = Some(Arc::new(responses));
+            let no_answers = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
+            Arc::make_mut(request).options.heard = Some(Arc::new(no_answers));
         }
         loop {
-            let consulted = {
+            let consult_result = {
                 let _permit = acquire_permit().await?;
                 self.consult
-                    .send(Consult(request.clone(), consistency))
+                    .send(GetWebhookCalls(request.clone(), consistency))
                     .await
             };
-            let (questions, view) = consulted.map_err(|_| stopping())??;
+            let (questions, view) = consult_result.map_err(|_| stopping())??;
             if questions.is_empty() {
                 return Ok(());
             }
-            let mut held_questions = Held::new(&self.held_bytes);
-            held_questions.add(questions.iter().map(question_bytes).sum())?;
+            let mut questions_memory = MemoryReservation::new(&self.reserved_bytes);
+            questions_memory.add(questions.iter().map(question_bytes).sum())?;
             let calls = stream::iter(&questions);
             let calls = calls.map(async |question| {
                 let answer = self.webhooks.ask(&view, question).await;
                 (question.id, answer)
             });
             let answers = async {
-                let mut calls = pin!(calls.buffer_unordered(CALLS_MAX));
+                let mut calls = pin!(calls.buffer_unordered(CONCURRENT_CALLS_MAX));
                 let mut answers = Vec::new();
                 while let Some((id, answer)) = calls.next().await {
-                    held.add(answer.as_ref().map_or(0, memory_bytes))?;
+                    answers_memory.add(answer.as_ref().map_or(0, memory_bytes))?;
                     answers.push((id, answer));
                 }
                 Ok::<_, Status>(answers)
@@ -208,10 +211,10 @@ impl Admission {
                 return Err(Status::timeout(reason));
             };
             let answers = answers?;
-            let responses = &mut Arc::make_mut(request).options.heard;
-            if let Some(responses) = responses.as_mut().map(Arc::make_mut) {
-                for (question, answer) in answers {
-                    responses.add(question, answer);
+            let stored_answers = &mut Arc::make_mut(request).options.heard;
+            if let Some(stored_answers) = stored_answers.as_mut().map(Arc::make_mut) {
+                for (question_id, answer) in answers {
+                    stored_answers.add(question_id, answer);
                 }
             }
         }
@@ -225,9 +228,12 @@ mod tests {
     #[test]
     fn only_small_writes_may_exceed_the_memory_limit() {
         let total = Rc::default();
-        let (mut large, mut small) = (Held::new(&total), Held::new(&total));
-        large.add(HELD_BYTES_MAX).unwrap();
-        small.add(SMALL_BYTES).unwrap();
+        let (mut large, mut small) = (
+            MemoryReservation::new(&total),
+            MemoryReservation::new(&total),
+        );
+        large.add(RESERVED_BYTES_MAX).unwrap();
+        small.add(ALWAYS_ALLOWED_BYTES).unwrap();
         assert_eq!(small.add(1).unwrap_err().code, 429);
         drop((large, small));
         assert_eq!(total.get(), 0);

@@ -5,7 +5,7 @@ use std::io;
 
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, HeaderValue};
-use kagero_trust::Pair;
+use kagero_trust::ChainAndKey;
 
 use super::webhooks::Webhooks;
 use crate::env::network::BoxStream;
@@ -13,7 +13,7 @@ use crate::resource::discovery::extensions::Extension;
 use crate::resource::rbac::User;
 use crate::store::View;
 
-fn host(server: &Extension) -> String {
+fn service_host_name(server: &Extension) -> String {
     let (namespace, name) = &server.service;
     format!("{name}.{namespace}.svc")
 }
@@ -24,14 +24,21 @@ pub async fn connect(
     webhooks: &Webhooks,
     view: &View,
     server: &Extension,
-    client_certificate: Option<&Pair>,
+    client_certificate: Option<&ChainAndKey>,
 ) -> io::Result<BoxStream> {
     let (namespace, name) = &server.service;
     let port = server.port.to_string();
-    let stream = webhooks.open(view, namespace, name, &port).await?;
+    let stream = webhooks
+        .connect_to_service(view, namespace, name, &port)
+        .await?;
     let authorities = server.authorities.as_deref();
     webhooks
-        .secure(stream, authorities, client_certificate, &host(server))
+        .start_tls(
+            stream,
+            authorities,
+            client_certificate,
+            &service_host_name(server),
+        )
         .await
 }
 
@@ -41,7 +48,7 @@ pub fn set_request_headers(
     server: &Extension,
     user: &User,
 ) -> io::Result<()> {
-    headers.insert(HOST, header_value(&host(server))?);
+    headers.insert(HOST, header_value(&service_host_name(server))?);
     set_user_headers(headers, user)
 }
 
@@ -86,11 +93,12 @@ mod tests {
     fn headers_identify_the_user() {
         let mut headers = HeaderMap::new();
         let mut user = User::new("ann", &["cooks", "system:authenticated"]);
-        let pod = ("example.com/pod name".to_owned(), vec!["a".to_owned()]);
-        user.extra.extend([pod]);
+        let extra_entry = ("example.com/pod name".to_owned(), vec!["a".to_owned()]);
+        user.extra.extend([extra_entry]);
         set_user_headers(&mut headers, &user).unwrap();
         assert_eq!(headers.get_all("x-remote-group").iter().count(), 2);
         assert_eq!(headers["x-remote-extra-example.com%2fpod%20name"], "a");
+        // A line break in the name must not inject another header.
         user.name = "ann\r\nx-remote-group: system:masters".to_owned();
         set_user_headers(&mut headers, &user).unwrap_err();
     }

@@ -10,7 +10,7 @@ use actix::Addr;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::status::describe_members;
+use super::status::describe_cluster;
 use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
 use crate::actors::protocol::errors::{
     self, expired, is_not_leader, no_leader, outcome_unknown, stopping,
@@ -21,7 +21,7 @@ use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::raft::Term;
 use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::{PodSecurity, Status};
@@ -34,7 +34,8 @@ mod write;
 
 /// A write succeeds or fails within this time.
 const SUBMIT_TIMEOUT_MS: u64 = 10_000;
-/// A read succeeds or fails within this time. Kubernetes itself waits 3 s for a future resourceVersion.
+/// A read succeeds or fails within this time. Kubernetes also waits 3 s for a resourceVersion that it has not reached
+/// yet.
 const READ_TIMEOUT_MS: u64 = 3_000;
 /// The timeout of one attempt to reach the leader with a Raft `ReadIndex` request. After a timeout the request is sent
 /// again.
@@ -45,9 +46,9 @@ const RETRY_DELAY_MS: u64 = 50;
 /// What a task needs to reach the leader.
 #[derive(Clone)]
 pub(super) struct LeaderClient {
-    pub(super) known: watch::Receiver<Option<ClusterView>>,
-    pub(super) ids: ProposalIds,
-    pub(super) workers: Workers,
+    pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
+    pub(super) proposal_ids: ProposalIds,
+    pub(super) workers: WorkerThreads,
     pub(super) peer: Addr<RaftPeer>,
     pub(super) rpc_client: Addr<RpcClient>,
     pub(super) clock: Rc<dyn Clock>,
@@ -56,15 +57,15 @@ pub(super) struct LeaderClient {
     pub(super) pod_security: PodSecurity,
     pub(super) backup_status: watch::Receiver<Option<SnapshotStatus>>,
     pub(super) usage: watch::Receiver<ClusterUsage>,
-    /// Lets one task at a time read the history.
-    pub(super) history: Rc<Semaphore>,
+    /// Lets one task at a time read the history, which is the list of past changes that a new watch needs.
+    pub(super) history_lock: Rc<Semaphore>,
     /// Limits how many watches may wait to read the history. Each waiting watch holds one permit.
     pub(super) history_queue: Rc<Semaphore>,
 }
 
 /// Where the leader is.
 #[expect(clippy::large_enum_variant, reason = "the value is short-lived")]
-enum Leader {
+enum LeaderLocation {
     Here,
     At(Contact),
 }
@@ -76,18 +77,18 @@ fn deadline_in(millis: u64) -> Instant {
 impl LeaderClient {
     /// Waits until this node's state has reached `revision`, and returns the newest state.
     pub(super) async fn read_at_least(mut self, revision: Revision) -> Result<View, Status> {
-        let has_reached = |known: &Option<ClusterView>| {
-            known
+        let has_reached = |cluster_view: &Option<ClusterView>| {
+            cluster_view
                 .as_ref()
-                .is_some_and(|known| known.view.revision() >= revision)
+                .is_some_and(|cluster_view| cluster_view.view.revision() >= revision)
         };
         match timeout_at(
             deadline_in(READ_TIMEOUT_MS),
-            self.known.wait_for(has_reached),
+            self.cluster_view.wait_for(has_reached),
         )
         .await
         {
-            Ok(Ok(known)) => Ok(known
+            Ok(Ok(cluster_view)) => Ok(cluster_view
                 .as_ref()
                 .expect("`wait_for` returned, so its condition is true")
                 .view
@@ -107,7 +108,8 @@ impl LeaderClient {
             let attempt_deadline = deadline.min(deadline_in(ATTEMPT_TIMEOUT_MS));
             if let Ok(Ok(Ok(view))) = timeout_at(attempt_deadline, self.peer.send(ReadIndex)).await
             {
-                // Watchers must have received every change up to a view before any client sees that view.
+                // Wait until `StoreService` has published this revision. Watchers must have been sent every change up
+                // to that revision before any client sees the view.
                 return self.read_at_least(view.revision()).await;
             }
             if Instant::now() >= deadline {
@@ -117,7 +119,7 @@ impl LeaderClient {
         }
     }
 
-    /// Returns the changes in a range of revisions.
+    /// Returns the changes to keys that start with `prefix`, from revision `after` (exclusive) to `up_to` (inclusive).
     pub(super) async fn history(
         &self,
         prefix: String,
@@ -130,7 +132,7 @@ impl LeaderClient {
         let _queue_slot = queue_slot.map_err(|_| {
             Status::too_many_requests("too many watches are being opened on this node", 1)
         })?;
-        let _permit = self.history.acquire().await;
+        let _permit = self.history_lock.acquire().await;
         let history = self.peer.send(GetHistory { prefix, after }).await;
         let history = history.map_err(|_| stopping())?;
         let mut events = history.map_err(|compacted| expired(after, compacted))?;
@@ -141,10 +143,10 @@ impl LeaderClient {
     /// Describes the cluster. If another node is the leader, forwards the request to it.
     pub(super) async fn describe(self) -> Result<ClusterStatus, Status> {
         let client = self.clone();
-        let run_locally = async || client.clone().describe_here().await;
+        let run_locally = async || client.clone().describe_if_leading().await;
         self.run_on_leader(Call::Describe, run_locally, |answer| match answer {
             Answer::Described(status) => Ok(status),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         })
         .await
     }
@@ -158,9 +160,10 @@ impl LeaderClient {
     ) -> Result<T, Status> {
         let deadline = deadline_in(READ_TIMEOUT_MS);
         loop {
-            let attempt = match self.wait_for_leader(None, deadline).await?.1 {
-                Leader::Here => Attempt::Done(run_locally().await),
-                Leader::At(leader) => {
+            let (_term, leader) = self.wait_for_leader(None, deadline).await?;
+            let attempt = match leader {
+                LeaderLocation::Here => Attempt::Done(run_locally().await),
+                LeaderLocation::At(leader) => {
                     let answer = self.forward(leader.address, call.clone(), deadline);
                     answer.await.map(&parse_answer)
                 }
@@ -174,17 +177,18 @@ impl LeaderClient {
     }
 
     /// Describes the cluster from this node's own Raft state. Fails with `NotLeader` if this node is not the leader.
-    pub(super) async fn describe_here(self) -> Result<ClusterStatus, Status> {
+    pub(super) async fn describe_if_leading(self) -> Result<ClusterStatus, Status> {
         let status = self.peer.send(GetStatus).await.map_err(|_| stopping())?;
-        let known = self.known.borrow().clone();
-        match (status, known) {
-            (Some((cluster, status)), Some(known)) if known.soft_state.leads => {
+        let cluster_view = self.cluster_view.borrow().clone();
+        match (status, cluster_view) {
+            (Some((cluster, status)), Some(cluster_view)) if cluster_view.soft_state.leads => {
                 let voters_wanted = self.voters_wanted;
-                let described = describe_members(cluster, &status, &known.view, voters_wanted);
+                let description =
+                    describe_cluster(cluster, &status, &cluster_view.view, voters_wanted);
                 let snapshots = self.backup_status.borrow().clone().map(Box::new);
                 Ok(ClusterStatus {
                     snapshots,
-                    ..described
+                    ..description
                 })
             }
             _ => Err(errors::not_leader()),
@@ -192,52 +196,57 @@ impl LeaderClient {
     }
 
     /// Returns the current resource usage of all nodes and pods. Forwards the request if another node is the leader.
-    pub(super) async fn measure(self) -> Result<ClusterUsage, Status> {
+    pub(super) async fn cluster_usage(self) -> Result<ClusterUsage, Status> {
         let client = self.clone();
-        let run_locally = async || client.measure_here();
+        let run_locally = async || client.usage_if_leading();
         self.run_on_leader(Call::Measure, run_locally, |answer| match answer {
             Answer::Measured(nodes) => {
                 let nodes = nodes.into_iter();
                 Ok(nodes.map(|(name, usage)| (name, Arc::new(usage))).collect())
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer(&other)),
         })
         .await
     }
 
     /// Returns the resource usage that the nodes have reported to this node. Fails with `NotLeader` if this node is not
     /// the leader.
-    pub(super) fn measure_here(&self) -> Result<ClusterUsage, Status> {
-        let known = self.known.borrow();
-        let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
+    pub(super) fn usage_if_leading(&self) -> Result<ClusterUsage, Status> {
+        let cluster_view = self.cluster_view.borrow();
+        let leads = cluster_view
+            .as_ref()
+            .is_some_and(|cluster_view| cluster_view.soft_state.leads);
         leads
             .then(|| self.usage.borrow().clone())
             .ok_or_else(errors::not_leader)
     }
 
-    /// Waits until a leader is known. If a term is given, waits for the leader of a later term.
+    /// Waits until a leader is known. If `later_than` is set, waits for the leader of a later term. Returns the
+    /// leader's term and location.
     async fn wait_for_leader(
         &mut self,
         later_than: Option<Term>,
         deadline: Instant,
-    ) -> Result<(Term, Leader), Status> {
-        let leader_of = |known: &ClusterView| {
-            let soft_state = &known.soft_state;
+    ) -> Result<(Term, LeaderLocation), Status> {
+        let leader_of = |cluster_view: &ClusterView| {
+            let soft_state = &cluster_view.soft_state;
             let leader = match soft_state.leader {
                 _ if later_than.is_some_and(|term| soft_state.term <= term) => None,
-                _ if soft_state.leads => Some(Leader::Here),
-                Some(leader) if leader != soft_state.id => known.contact(leader).map(Leader::At),
+                _ if soft_state.leads => Some(LeaderLocation::Here),
+                Some(leader) if leader != soft_state.id => {
+                    cluster_view.contact(leader).map(LeaderLocation::At)
+                }
                 _ => None,
             };
             leader.map(|leader| (soft_state.term, leader))
         };
-        let leader_known = self.known.wait_for(|known| {
-            known
+        let leader_known = self.cluster_view.wait_for(|cluster_view| {
+            cluster_view
                 .as_ref()
-                .is_some_and(|known| leader_of(known).is_some())
+                .is_some_and(|cluster_view| leader_of(cluster_view).is_some())
         });
         match timeout_at(deadline, leader_known).await {
-            Ok(Ok(known)) => Ok(known
+            Ok(Ok(cluster_view)) => Ok(cluster_view
                 .as_ref()
                 .and_then(leader_of)
                 .expect("`wait_for` returned, so its condition is true")),
@@ -270,28 +279,28 @@ impl LeaderClient {
     /// Waits until the Raft peer publishes a new state, but at most [`RETRY_DELAY_MS`].
     async fn wait_before_retry(&mut self, deadline: Instant) {
         let retry_at = deadline.min(deadline_in(RETRY_DELAY_MS));
-        // After a new state and after a timeout alike, the caller tries again until its own deadline.
-        let _ = timeout_at(retry_at, self.known.changed()).await;
+        // The result is ignored, because the caller tries again in both cases: after a new state and after a timeout.
+        let _ = timeout_at(retry_at, self.cluster_view.changed()).await;
     }
 }
 
 /// The result of one attempt at an operation that only the leader can perform.
 enum Attempt<T> {
-    /// The operation succeeded or failed permanently.
+    /// The operation succeeded, or it failed in a way that does not allow a simple retry.
     Done(Result<T, Status>),
-    /// Nothing was done, because the node that was asked is not the leader.
+    /// Nothing was done, because the node that was asked is not the leader or could not be reached.
     NotLeader,
 }
 
 impl<T> Attempt<T> {
     fn map<U>(self, f: impl FnOnce(T) -> Result<U, Status>) -> Attempt<U> {
         match self {
-            Self::Done(done) => Attempt::Done(done.and_then(f)),
+            Self::Done(result) => Attempt::Done(result.and_then(f)),
             Self::NotLeader => Attempt::NotLeader,
         }
     }
 }
 
-fn unexpected(answer: &Answer) -> Status {
+fn unexpected_answer(answer: &Answer) -> Status {
     Status::internal(format!("the leader sent an unexpected answer: {answer:?}"))
 }

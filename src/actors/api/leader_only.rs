@@ -5,12 +5,12 @@
 //! as unreachable would overwrite the new leader's more recent data. Clients' writes go directly to [`StoreService`],
 //! which finds the leader.
 //!
-//! A controller may send a thousand writes at once. The writes are planned in batches, so that a client's request waits
-//! only for one batch.
+//! A controller may send a thousand writes at once. The writes are planned in batches, so that a client's request has
+//! to wait for at most one batch.
 
 use actix::prelude::*;
 
-use super::store_service::{StoreService, SubmitHere};
+use super::store_service::{StoreService, SubmitIfLeading};
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::Submit;
 use crate::resource::{Reply, Status};
@@ -24,7 +24,7 @@ pub struct LeaderOnly {
 }
 
 impl LeaderOnly {
-    /// Passes the writes to this service, which runs on the same node.
+    /// Creates the actor. It passes the writes to `service`, which must run on the same node.
     pub fn new(service: Addr<StoreService>) -> Self {
         Self { service }
     }
@@ -45,8 +45,8 @@ impl Handler<Submit> for LeaderOnly {
                 let rest = requests.split_off(requests.len().min(BATCH_SIZE_MAX));
                 let batch = std::mem::replace(&mut requests, rest);
                 let count = batch.len();
-                let submitted = service.send(SubmitHere(batch)).await;
-                replies.extend(submitted.unwrap_or_else(|_| vec![Err(stopping()); count]));
+                let batch_replies = service.send(SubmitIfLeading(batch)).await;
+                replies.extend(batch_replies.unwrap_or_else(|_| vec![Err(stopping()); count]));
             }
             replies
         })

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use crate::actors::protocol::dial::dial_node;
 use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{Consistency, LogStream, OpenLog, Read};
+use crate::actors::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
 use crate::actors::protocol::node_messages::ReadLog;
-use crate::actors::protocol::registration::registered;
+use crate::actors::protocol::registration::read_registration;
 use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
 use crate::env::frames::{ConnectionError, Inbox, Outbox};
 use crate::env::network::Network;
@@ -26,61 +26,71 @@ const OPEN_TIMEOUT_MS: u64 = 10_000;
 /// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client.
 const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 
-/// The actor that answers [`OpenLog`], and [`OpenStream`](crate::actors::protocol::streams::OpenStream).
-pub struct Logs {
+/// The actor that connects to a pod's node. It answers [`OpenLog`] and
+/// [`OpenStream`](crate::actors::protocol::streams::OpenStream).
+pub struct PodConnector {
     pub(super) network: Rc<dyn Network>,
-    pub(super) read: Recipient<Read>,
+    pub(super) store_reader: Recipient<GetView>,
 }
 
-impl Logs {
-    /// Creates the actor. It looks up the addresses of nodes through `read`.
-    pub fn new(network: Rc<dyn Network>, read: Recipient<Read>) -> Self {
-        Self { network, read }
+impl PodConnector {
+    /// Creates the actor. It looks up the addresses of nodes through `store_reader`.
+    pub fn new(network: Rc<dyn Network>, store_reader: Recipient<GetView>) -> Self {
+        Self {
+            network,
+            store_reader,
+        }
     }
 }
 
-impl Actor for Logs {
+impl Actor for PodConnector {
     type Context = Context<Self>;
 }
 
-impl Handler<OpenLog> for Logs {
+impl Handler<OpenLog> for PodConnector {
     type Result = LocalBoxFuture<'static, Result<LogStream, Status>>;
 
     fn handle(&mut self, open: OpenLog, _: &mut Self::Context) -> Self::Result {
-        Box::pin(open_log(self.network.clone(), self.read.clone(), open))
+        Box::pin(open_log(
+            self.network.clone(),
+            self.store_reader.clone(),
+            open,
+        ))
     }
 }
 
 async fn open_log(
     network: Rc<dyn Network>,
-    read: Recipient<Read>,
+    store_reader: Recipient<GetView>,
     open: OpenLog,
 ) -> Result<LogStream, Status> {
-    let Contact { address, token, .. } = contact_of(&read, &open.node).await?;
-    let unreachable = |reason: String| {
+    let Contact { address, token, .. } = node_contact(&store_reader, &open.node).await?;
+    let unreachable_error = |reason: String| {
         Status::internal(format!("node {} cannot be reached: {reason}", open.node))
     };
     let opening = async {
         let dialled = dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
-        let ((outbox, mut inbox), _) = dialled.map_err(|error| unreachable(error.to_string()))?;
+        let ((outbox, mut inbox), _) =
+            dialled.map_err(|error| unreachable_error(error.to_string()))?;
         outbox
             .send(&FromDialler::ReadLog(open.clone()))
-            .map_err(|error| unreachable(error.to_string()))?;
+            .map_err(|error| unreachable_error(error.to_string()))?;
         // Wait for the first frame, so that a failure to open the log can still be returned as an HTTP status.
         let first_frame = inbox.next().await;
         Ok::<_, Status>((outbox, inbox, first_frame))
     };
     let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
     let (outbox, inbox, first_frame) =
-        opened.map_err(|_| unreachable("no answer".to_owned()))??;
+        opened.map_err(|_| unreachable_error("no answer".to_owned()))??;
     let (chunks, stream) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
     match first_frame {
         Some(Ok(FromListener::LogEnded(Some(status)))) => return Err(status),
         Some(Ok(FromListener::LogEnded(None))) => return Ok(stream),
+        // An empty chunk signals that the log is open.
         Some(Ok(FromListener::Log(chunk))) if chunk.is_empty() => {}
-        Some(Ok(_)) => return Err(unreachable("an unexpected frame".to_owned())),
-        Some(Err(error)) => return Err(unreachable(error.to_string())),
-        None => return Err(unreachable("connection closed".to_owned())),
+        Some(Ok(_)) => return Err(unreachable_error("an unexpected frame".to_owned())),
+        Some(Err(error)) => return Err(unreachable_error(error.to_string())),
+        None => return Err(unreachable_error("connection closed".to_owned())),
     }
     tokio::task::spawn_local(forward_chunks(outbox, inbox, chunks));
     Ok(stream)
@@ -94,22 +104,24 @@ async fn forward_chunks(
     mut inbox: Inbox<FromListener>,
     chunks: mpsc::Sender<Result<Bytes, Status>>,
 ) {
-    let mut queued = VecDeque::new();
+    let mut queued_chunks = VecDeque::new();
+    // `None` while the log continues, `Some(None)` after a normal end, and `Some(Some(status))` after an error.
     let mut final_status = None;
-    while final_status.is_none() || !queued.is_empty() {
+    while final_status.is_none() || !queued_chunks.is_empty() {
         tokio::select! {
             biased;
             () = chunks.closed() => return,
-            Ok(permit) = chunks.reserve(), if !queued.is_empty() => {
-                permit.send(Ok(queued.pop_front().expect("the queue is not empty")));
-                // If sending fails, the connection is broken, and the next read from the inbox reports that.
+            Ok(permit) = chunks.reserve(), if !queued_chunks.is_empty() => {
+                permit.send(Ok(queued_chunks.pop_front().expect("the queue is not empty")));
+                // Acknowledge the chunk. If sending fails, the connection is broken, and the next read from the inbox
+                // reports that.
                 drop(outbox.send(&FromDialler::LogTaken(1)));
             }
             frame = inbox.next(), if final_status.is_none() => match frame {
-                Some(Ok(FromListener::Log(chunk))) if queued.len() < CHUNKS_IN_FLIGHT_MAX => {
-                    queued.push_back(chunk);
+                Some(Ok(FromListener::Log(chunk))) if queued_chunks.len() < CHUNKS_IN_FLIGHT_MAX => {
+                    queued_chunks.push_back(chunk);
                 }
-                frame => final_status = Some(end_status(frame)),
+                frame => final_status = Some(end_error_of(frame)),
             },
         }
     }
@@ -120,7 +132,7 @@ async fn forward_chunks(
 }
 
 /// The error with which a log ended, or `None` if the log ended normally.
-fn end_status(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status> {
+fn end_error_of(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status> {
     match frame {
         Some(Ok(FromListener::LogEnded(status))) => status,
         Some(Ok(_)) => Some(Status::internal("the log broke off: an unexpected frame")),
@@ -129,21 +141,25 @@ fn end_status(frame: Option<Result<FromListener, ConnectionError>>) -> Option<St
     }
 }
 
-pub(super) async fn contact_of(read: &Recipient<Read>, node: &str) -> Result<Contact, Status> {
-    let view = read.send(Read(Consistency::AtLeast(0))).await;
+/// Reads a node's address and token from its Node object.
+pub(super) async fn node_contact(
+    store_reader: &Recipient<GetView>,
+    node: &str,
+) -> Result<Contact, Status> {
+    let view = store_reader.send(GetView(Consistency::AtLeast(0))).await;
     let view = view.map_err(|_| stopping())??;
     let unknown = || Status::internal(format!("node {node:?} is not known"));
     let record = view.get(&format!("nodes//{node}")).ok_or_else(unknown)?;
     let node: Node = serde_json::from_slice(&record.value)
         .map_err(|error| Status::internal(format!("node {node:?} cannot be read: {error}")))?;
-    registered(&node)
+    read_registration(&node)
         .map(|(_, contact)| contact)
         .ok_or_else(unknown)
 }
 
-/// Runs on the pod's node. Streams a log from the agent into a connection, until the log ends or the reader closes the
-/// connection.
-pub(crate) async fn answer_log(
+/// Runs on the pod's node. Streams a log from the node agent to the *reader*, which is the node that requested the log.
+/// Stops when the log ends or the reader closes the connection.
+pub(crate) async fn serve_log(
     agent: Recipient<ReadLog>,
     open: OpenLog,
     outbox: &Outbox<FromListener>,
@@ -157,7 +173,7 @@ pub(crate) async fn answer_log(
         options,
         ..
     } = open;
-    let read = ReadLog {
+    let request = ReadLog {
         pod,
         uid,
         container,
@@ -167,17 +183,20 @@ pub(crate) async fn answer_log(
         biased;
         // The reader sends nothing before the log is open, so any input means that it has disconnected.
         _ = inbox.next() => return tracing::debug!(path, "the log's reader disconnected"),
-        opened = agent.send(read) => opened,
+        opened = agent.send(request) => opened,
     };
-    let ended = match opened {
+    let end_error = match opened {
         Ok(Ok(stream)) => match send_chunks(stream, outbox, inbox).await {
-            Some(ended) => ended,
+            Some(end_error) => end_error,
             None => return tracing::debug!(path, "the log's reader disconnected"),
         },
         Ok(Err(status)) => Some(status),
         Err(_) => Some(stopping()),
     };
-    if let Err(error) = outbox.send_when_ready(&FromListener::LogEnded(ended)).await {
+    if let Err(error) = outbox
+        .send_when_ready(&FromListener::LogEnded(end_error))
+        .await
+    {
         tracing::debug!(path, %error, "the log's reader disconnected");
     }
 }
@@ -192,6 +211,7 @@ async fn send_chunks(
     inbox: &mut Inbox<FromDialler>,
 ) -> Option<Option<Status>> {
     outbox.send(&FromListener::Log(Bytes::new())).ok()?;
+    // The number of chunks that may still be sent without an acknowledgement.
     let mut credits = CHUNKS_IN_FLIGHT_MAX;
     loop {
         tokio::select! {

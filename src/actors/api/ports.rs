@@ -9,16 +9,16 @@ use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecOutput};
 use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::Status;
-use crate::resource::cache::SERVICE_NAME;
+use crate::resource::cache::SERVICE_NAME_LABEL;
 use crate::resource::kinds::registry::{self, Row};
 use crate::store::View;
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 16 << 10;
-/// The search for a Service's endpoints reads no more EndpointSlices once it has found this many. One endpoint is enough
-/// for a request; the others only spread the load.
-const CANDIDATES_ENOUGH: usize = 1_000;
+/// The search for a Service's endpoints reads no more EndpointSlices once it has found this many ready endpoints. One
+/// endpoint is enough for a request; the others only spread the load.
+const ENOUGH_ENDPOINTS: usize = 1_000;
 
 /// Where the target program of a stream listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Backend {
 }
 
 /// Builds the message that opens a stream to `target` in a pod. Fails if the pod has no node.
-pub fn open(pod: &Value, target: StreamTarget) -> Result<OpenStream, Status> {
+pub fn open_stream_message(pod: &Value, target: StreamTarget) -> Result<OpenStream, Status> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let name = text(&pod["metadata"]["name"]);
     let Some(node) = pod["spec"]["nodeName"].as_str() else {
@@ -73,7 +73,7 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
                 return;
             }
         }
-        // The other end may be gone already.
+        // The caller may have closed its end already.
         let _ = to_caller.shutdown().await;
     };
     tokio::task::spawn_local(async move {
@@ -87,17 +87,23 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
 }
 
 /// Reads an object from the store as JSON.
-pub fn find(view: &View, kind: &Row<'_>, namespace: &str, name: &str) -> Result<Value, Status> {
+pub fn read_object(
+    view: &View,
+    kind: &Row<'_>,
+    namespace: &str,
+    name: &str,
+) -> Result<Value, Status> {
     let record = view.get(&kind.key(Some(namespace), name));
     let record = record.ok_or_else(|| Status::not_found(kind, name))?;
     serde_json::from_slice(&record.value).map_err(|error| Status::internal(error.to_string()))
 }
 
-pub(crate) fn items(list: &Value) -> &[Value] {
+/// The items of a JSON array. Any other value has no items.
+pub(crate) fn array_items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-pub(crate) fn number(port: &Value) -> Option<u16> {
+pub(crate) fn port_number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
 
@@ -105,8 +111,8 @@ fn slices_prefix(namespace: &str) -> String {
     format!("endpointslices.discovery.k8s.io/{namespace}/")
 }
 
-/// Estimates the work of [`service_endpoint`] for `Workers::run`: the bytes of the namespace's EndpointSlices. Stops
-/// counting at the length that needs another thread.
+/// Estimates the work of [`service_endpoint`] for `WorkerThreads::run`: the bytes of the namespace's EndpointSlices.
+/// Stops counting at [`LONG_BYTES_MIN`], because from that size on the work runs on another thread anyway.
 pub fn endpoint_work_bytes(view: &View, namespace: &str) -> usize {
     let (prefix, mut bytes) = (slices_prefix(namespace), 0);
     for (_, record) in view.range(&prefix) {
@@ -119,49 +125,50 @@ pub fn endpoint_work_bytes(view: &View, namespace: &str) -> usize {
 }
 
 /// Returns a ready endpoint of a Service port. `port` is the port's name or number. If several endpoints are ready,
-/// `counter` modulo their number selects one.
+/// `call_number` modulo their number selects one.
 pub fn service_endpoint(
     view: &View,
     namespace: &str,
     name: &str,
     port: &str,
-    counter: usize,
+    call_number: usize,
 ) -> Result<Backend, Status> {
     let kind = registry::find("", "v1", "services").expect("services are served");
-    let service = find(view, kind, namespace, name)?;
+    let service = read_object(view, kind, namespace, name)?;
     if let Some(host) = service["spec"]["externalName"].as_str() {
         // An ExternalName Service need not list any ports.
         return Ok(Backend::Address(format!("{host}:{port}")));
     }
-    let ports = items(&service["spec"]["ports"]);
+    let ports = array_items(&service["spec"]["ports"]);
     let port_name = match (port.parse::<u64>(), ports) {
         (Ok(number), _) => {
             let service_port = ports.iter().find(|port| port["port"] == number);
             let not_found = || format!("no service port {number} found for service {name:?}");
             service_port.ok_or_else(|| Status::unavailable(not_found()))?["name"].as_str()
         }
-        (Err(_), [only]) if port.is_empty() => only["name"].as_str(),
+        (Err(_), [only_port]) if port.is_empty() => only_port["name"].as_str(),
         _ => Some(port),
     };
-    let port = port_name.unwrap_or_default();
+    let port_name = port_name.unwrap_or_default();
     let mut ready_endpoints = Vec::new();
     for (_, record) in view.range(&slices_prefix(namespace)) {
-        if ready_endpoints.len() >= CANDIDATES_ENOUGH {
+        if ready_endpoints.len() >= ENOUGH_ENDPOINTS {
             break;
         }
         let Ok(slice) = serde_json::from_slice::<Value>(&record.value) else {
             continue;
         };
-        if slice["metadata"]["labels"][SERVICE_NAME] != name {
+        if slice["metadata"]["labels"][SERVICE_NAME_LABEL] != name {
             continue;
         }
-        let mut ports = items(&slice["ports"]).iter();
+        let mut ports = array_items(&slice["ports"]).iter();
         let slice_port =
-            ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port);
-        let Some(slice_port) = slice_port.and_then(|slice_port| number(&slice_port["port"])) else {
+            ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port_name);
+        let Some(slice_port) = slice_port.and_then(|slice_port| port_number(&slice_port["port"]))
+        else {
             continue;
         };
-        let endpoints = items(&slice["endpoints"]).iter();
+        let endpoints = array_items(&slice["endpoints"]).iter();
         let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
         ready_endpoints.extend(ready.map(|endpoint| (endpoint.clone(), slice_port)));
     }
@@ -169,13 +176,16 @@ pub fn service_endpoint(
         let reason = format!("no endpoints available for service {name:?}");
         return Err(Status::unavailable(reason));
     }
-    let (endpoint, port) = ready_endpoints.swap_remove(counter % ready_endpoints.len());
+    let (endpoint, port) = ready_endpoints.swap_remove(call_number % ready_endpoints.len());
     let target = &endpoint["targetRef"];
     if target["kind"] == "Pod" {
         let pods = registry::find("", "v1", "pods").expect("pods are served");
         let name = target["name"].as_str().unwrap_or_default();
-        let pod = find(view, pods, namespace, name)?;
-        return Ok(Backend::Pod(open(&pod, StreamTarget::Port(port))?));
+        let pod = read_object(view, pods, namespace, name)?;
+        return Ok(Backend::Pod(open_stream_message(
+            &pod,
+            StreamTarget::Port(port),
+        )?));
     }
     let address = endpoint["addresses"][0].as_str().unwrap_or_default();
     let host = if address.contains(':') {
@@ -195,12 +205,12 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn the_search_among_many_endpoints_is_long_work_and_stops_early() {
+    fn a_search_among_many_endpoints_needs_another_thread_and_stops_early() {
         let mut store = Store::default();
         write(&mut store, "services/default/s", Some("{}"));
         for n in 0..2 {
             let endpoints = vec![json!({"addresses": [format!("10.0.0.{n}")]}); 1_000];
-            let metadata = json!({"labels": {SERVICE_NAME: "s"}});
+            let metadata = json!({"labels": {SERVICE_NAME_LABEL: "s"}});
             let slice =
                 json!({"metadata": metadata, "ports": [{"port": 80}], "endpoints": endpoints});
             let key = format!("{}s-{n}", slices_prefix("default"));
@@ -208,6 +218,7 @@ mod tests {
         }
         let view = store.view();
         assert!(endpoint_work_bytes(&view, "default") >= LONG_BYTES_MIN);
+        // Call number 1,500 would select an endpoint of the second slice, if the search had read that slice.
         let backend = service_endpoint(&view, "default", "s", "", 1_500).unwrap();
         assert_eq!(backend, Backend::Address("10.0.0.0:80".into()));
     }

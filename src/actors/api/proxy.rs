@@ -1,8 +1,8 @@
 //! [`ApiProxy`] serves the API on a node that has no replica (no copy of the store), such as a worker. The proxy
 //! forwards each client connection to a node that has a replica.
 //!
-//! So clients can use the API on every node, and a worker needs no second implementation of reads and watches. The
-//! proxy only copies bytes; it does not parse HTTP.
+//! In this way, clients can use the API on every node, and a worker needs no second implementation of reads and
+//! watches. The proxy only copies bytes; it does not parse HTTP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,31 +37,31 @@ pub struct ApiProxy {
     listener: Box<dyn Listener>,
     network: Rc<dyn Network>,
     cluster_view: watch::Receiver<Option<ClusterView>>,
-    cluster: watch::Receiver<Option<ClusterId>>,
+    cluster_id: watch::Receiver<Option<ClusterId>>,
     joiner: Addr<Joiner>,
-    /// The connection slots of the forwarded clients.
-    slots: ConnectionLimiter,
+    /// Limits the number of forwarded connections.
+    limiter: ConnectionLimiter,
 }
 
 impl ApiProxy {
-    /// Wraps a listener. A node that has not joined a cluster yet (`cluster` is `None`) serves connections itself,
+    /// Wraps a listener. A node that has not joined a cluster yet (`cluster_id` is `None`) serves connections itself,
     /// because it must answer health checks. A node that has joined serves connections itself only while it has a
     /// replica (`cluster_view` is `Some`).
     pub fn new(
         listener: Box<dyn Listener>,
         network: Rc<dyn Network>,
         cluster_view: watch::Receiver<Option<ClusterView>>,
-        cluster: watch::Receiver<Option<ClusterId>>,
+        cluster_id: watch::Receiver<Option<ClusterId>>,
         joiner: Addr<Joiner>,
     ) -> Self {
-        let slots = ConnectionLimiter::new(CLIENTS_MAX);
+        let limiter = ConnectionLimiter::new(CLIENTS_MAX);
         Self {
             listener,
             network,
             cluster_view,
-            cluster,
+            cluster_id,
             joiner,
-            slots,
+            limiter,
         }
     }
 }
@@ -74,30 +74,30 @@ impl Listener for ApiProxy {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
-            let (stream, peer) = self.listener.accept().await?;
+            let (stream, remote) = self.listener.accept().await?;
             // Do not await from here on: the caller may drop this future, and the connection would be dropped with it.
-            if self.cluster_view.borrow().is_some() || self.cluster.borrow().is_none() {
-                return Ok((stream, peer));
+            if self.cluster_view.borrow().is_some() || self.cluster_id.borrow().is_none() {
+                return Ok((stream, remote));
             }
             let forwarding = forward(stream, self.joiner.clone(), self.network.clone());
-            tokio::task::spawn_local(self.slots.admit(peer.address.ip(), forwarding));
+            tokio::task::spawn_local(self.limiter.admit(remote.address.ip(), forwarding));
         }
     }
 }
 
 /// Connects a client to the first replica that answers.
 async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Network>) {
-    // No answer means that the node is stopping.
+    // The joiner knows the API addresses of the replicas. It fails to answer only while the node is stopping.
     for api in joiner.send(FindApis).await.unwrap_or_default() {
         let connected = timeout(
             Duration::from_millis(CONNECT_TIMEOUT_MS),
-            network.connect_client(&api),
+            network.connect_without_tls(&api),
         )
         .await;
         let Ok(Ok(mut server)) = connected else {
             continue;
         };
-        if let Err(error) = copy_both(&mut client, &mut server).await {
+        if let Err(error) = copy_both_ways(&mut client, &mut server).await {
             tracing::debug!(api, %error, "a forwarded connection ended");
         }
         return;
@@ -106,8 +106,8 @@ async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Ne
 }
 
 /// Copies both ways until the server has sent everything. The client then has [`CLOSE_TIMEOUT_MS`] to finish
-/// reading and close. A client that never closes must not occupy a slot forever.
-async fn copy_both(client: &mut BoxStream, server: &mut BoxStream) -> io::Result<()> {
+/// reading and close. A client that never closes must not count towards [`CLIENTS_MAX`] forever.
+async fn copy_both_ways(client: &mut BoxStream, server: &mut BoxStream) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_server, mut to_server) = tokio::io::split(server);
     let upload = async {
@@ -120,13 +120,13 @@ async fn copy_both(client: &mut BoxStream, server: &mut BoxStream) -> io::Result
     };
     let (mut upload, mut download) = (std::pin::pin!(upload), std::pin::pin!(download));
     tokio::select! {
-        download = &mut download => {
-            download?;
-            let closed = timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), upload).await;
-            closed.unwrap_or(Ok(()))
+        download_result = &mut download => {
+            download_result?;
+            let upload_result = timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), upload).await;
+            upload_result.unwrap_or(Ok(()))
         }
-        upload = &mut upload => {
-            upload?;
+        upload_result = &mut upload => {
+            upload_result?;
             download.await
         }
     }
@@ -141,11 +141,12 @@ mod tests {
     #[actix::test]
     async fn a_client_that_never_closes_is_dropped_after_the_server_closes() {
         tokio::time::pause();
+        // The test acts on `client_end` and `server_end`. The proxy copies between `client` and `server`.
         let (mut client_end, client) = duplex(64);
         let (server, mut server_end) = duplex(64);
         let (mut client, mut server): (BoxStream, BoxStream) = (Box::new(client), Box::new(server));
         let forwarding =
-            tokio::task::spawn_local(async move { copy_both(&mut client, &mut server).await });
+            tokio::task::spawn_local(async move { copy_both_ways(&mut client, &mut server).await });
         client_end.write_all(b"ask").await.unwrap();
         let mut request_bytes = [0; 3];
         server_end.read_exact(&mut request_bytes).await.unwrap();

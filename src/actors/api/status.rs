@@ -9,23 +9,23 @@ use crate::raft::{ClusterId, PeerId, Status};
 use crate::store::View;
 
 /// Describes the cluster as its leader sees it.
-pub(super) fn describe_members(
+pub(super) fn describe_cluster(
     cluster: ClusterId,
-    status: &Status,
+    raft_status: &Status,
     view: &View,
     voters_wanted: usize,
 ) -> ClusterStatus {
-    let mut members: Vec<MemberStatus> = status
+    let mut members: Vec<MemberStatus> = raft_status
         .configuration
         .contacts
         .iter()
-        .map(|(id, bytes)| describe_member(status, *id, Contact::decode(bytes).ok()))
+        .map(|(id, bytes)| describe_member(raft_status, *id, Contact::decode(bytes).ok()))
         .collect();
     members.sort_by(|a, b| (&a.name, &a.incarnation).cmp(&(&b.name, &b.incarnation)));
     ClusterStatus {
         cluster_id: format!("{:016x}", cluster.id),
         epoch: cluster.epoch,
-        term: status.term,
+        term: raft_status.term,
         leader: members
             .iter()
             .find(|m| m.role == "leader")
@@ -37,7 +37,8 @@ pub(super) fn describe_members(
         recovery: recovery_record::find(view, cluster.epoch),
         restore: archive::restore_record::find(view, cluster.epoch).map(Box::new),
         snapshots: None,
-        room: SmallestQuota::of(&status.configuration.contacts).map(|smallest| {
+        // How much of the state quota is used. The member with the smallest quota sets the limit.
+        room: SmallestQuota::of(&raft_status.configuration.contacts).map(|smallest| {
             Box::new(StateQuotaStatus {
                 used_bytes: view.memory_bytes(),
                 quota_bytes: smallest.quota,
@@ -48,11 +49,12 @@ pub(super) fn describe_members(
     }
 }
 
-fn describe_member(status: &Status, id: PeerId, contact: Option<Contact>) -> MemberStatus {
-    let progress = status.progress.get(&id);
-    let is_self = id == status.id;
+fn describe_member(raft_status: &Status, id: PeerId, contact: Option<Contact>) -> MemberStatus {
+    let progress = raft_status.progress.get(&id);
+    let is_self = id == raft_status.id;
+    // The index up to which the member's log is known to match the leader's log.
     let matched = if is_self {
-        status.last
+        raft_status.last
     } else {
         progress.map_or(0, |p| p.matched)
     };
@@ -62,19 +64,19 @@ fn describe_member(status: &Status, id: PeerId, contact: Option<Contact>) -> Mem
         incarnation: id.to_string(),
         address: contact.map(|c| c.address.clone()).unwrap_or_default(),
         api: contact.map(|c| c.api.clone()).unwrap_or_default(),
-        role: role(status, id).to_owned(),
+        role: role(raft_status, id).to_owned(),
         matched,
-        lag: status.last.saturating_sub(matched),
+        lag: raft_status.last.saturating_sub(matched),
         silent_ms: progress.map_or(0, |p| p.silent.as_millis() as u64),
     }
 }
 
-fn role(status: &Status, id: PeerId) -> &'static str {
-    if status.leader == Some(id) {
+fn role(raft_status: &Status, id: PeerId) -> &'static str {
+    if raft_status.leader == Some(id) {
         "leader"
-    } else if status.configuration.voters.contains(&id) {
+    } else if raft_status.configuration.voters.contains(&id) {
         "voter"
-    } else if status.configuration.outgoing.contains(&id) {
+    } else if raft_status.configuration.outgoing.contains(&id) {
         "leaving"
     } else {
         "learner"

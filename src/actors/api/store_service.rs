@@ -18,8 +18,8 @@ use crate::actors::membership::removed::is_removed;
 use crate::actors::periodic::every;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::{
-    ClusterStatus, Consistency, Consult, DescribeCluster, MeasureCluster, Read, SnapshotStatus,
-    Submit, Subscription, WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX, Watch,
+    ClusterStatus, Consistency, DescribeCluster, GetView, GetWebhookCalls, MeasureCluster,
+    SnapshotStatus, Submit, Subscription, WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX, Watch,
 };
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
@@ -29,7 +29,7 @@ use crate::env::Env;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::turns::Turns;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::raft::{ClusterId, PeerId, Role};
 use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::outside::Question;
@@ -48,7 +48,7 @@ const HISTORY_QUEUE_MAX: usize = 2_048;
 /// `NotLeader`. They are never forwarded.
 #[derive(Message)]
 #[rtype(result = "Vec<Result<Reply, Status>>")]
-pub struct SubmitHere(pub Vec<Request>);
+pub struct SubmitIfLeading(pub Vec<Request>);
 
 /// Another node has forwarded a request to describe the cluster. The reply is `NotLeader` unless this node leads.
 #[derive(Message)]
@@ -71,6 +71,7 @@ pub struct GetClusterView;
 struct RemovalChecked {
     /// The cluster and epoch for which the membership was checked.
     cluster: ClusterId,
+    /// The Raft id that this node had during the check.
     id: PeerId,
     removed: bool,
 }
@@ -79,17 +80,17 @@ struct RemovalChecked {
 struct Watcher {
     prefix: String,
     batches: mpsc::Sender<Arc<Vec<Event>>>,
-    /// For each queued batch, oldest first: the value of `StoreService::changed_bytes` before the batch's changes.
-    /// Offsets of batches that the watcher has received are removed when the next batch is queued.
+    /// The offset of each queued batch, oldest first. An offset is the value that `StoreService::total_change_bytes`
+    /// had before the batch's changes. Offsets of batches that the watcher has received are removed by `should_drop`.
     queued_offsets: VecDeque<u64>,
 }
 
 impl Watcher {
     /// Whether the watcher has disconnected, or is more than [`WATCH_BACKLOG_BYTES_MAX`] behind `end_offset`.
     fn should_drop(&mut self, end_offset: u64) -> bool {
-        let queued = self.batches.max_capacity() - self.batches.capacity();
-        let received = self.queued_offsets.len().saturating_sub(queued);
-        self.queued_offsets.drain(..received);
+        let queued_count = self.batches.max_capacity() - self.batches.capacity();
+        let received_count = self.queued_offsets.len().saturating_sub(queued_count);
+        self.queued_offsets.drain(..received_count);
         let oldest = self.queued_offsets.front();
         let is_behind = oldest.is_some_and(|oldest| end_offset - oldest > WATCH_BACKLOG_BYTES_MAX);
         is_behind || self.batches.is_closed()
@@ -108,18 +109,19 @@ fn events_with_prefix(events: &Arc<Vec<Event>>, prefix: &str) -> Arc<Vec<Event>>
 /// Bytes that a change keeps in memory: the old and the new value.
 fn event_bytes(event: &Event) -> u64 {
     let records = [&event.previous, &event.current].into_iter().flatten();
-    let values: usize = records.map(|record| record.value.len()).sum();
-    (size_of::<Event>() + event.key.len() + values) as u64
+    let value_bytes: usize = records.map(|record| record.value.len()).sum();
+    (size_of::<Event>() + event.key.len() + value_bytes) as u64
 }
 
-/// The actor. Invariant: `known` is set exactly while this node is a member of a cluster, and so holds a replica.
+/// The actor. Invariant: `cluster_view` is `Some` if and only if this node is a member of a cluster. Only a member
+/// holds a replica.
 pub struct StoreService {
-    ids: ProposalIds,
-    workers: Workers,
-    known: watch::Sender<Option<ClusterView>>,
+    proposal_ids: ProposalIds,
+    workers: WorkerThreads,
+    cluster_view: watch::Sender<Option<ClusterView>>,
     watchers: Vec<Watcher>,
     /// The total size of all changes since the node started, in bytes.
-    changed_bytes: u64,
+    total_change_bytes: u64,
     rpc_client: Addr<RpcClient>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
@@ -137,15 +139,17 @@ pub struct StoreService {
     usage: watch::Receiver<ClusterUsage>,
     /// Lets other tasks run between two writes. This is needed because small writes are planned on this thread.
     turns: Turns,
-    history: Rc<Semaphore>,
+    /// Lets one new watch at a time read past changes.
+    history_lock: Rc<Semaphore>,
+    /// Limits how many new watches may wait for `history_lock`.
     history_queue: Rc<Semaphore>,
 }
 
 impl StoreService {
-    /// A service that publishes its newest state to `known`.
+    /// A service that publishes its newest state to `cluster_view`.
     pub fn new(
         id: PeerId,
-        known: watch::Sender<Option<ClusterView>>,
+        cluster_view: watch::Sender<Option<ClusterView>>,
         peer: Addr<RaftPeer>,
         rpc_client: Addr<RpcClient>,
         env: &Env,
@@ -153,11 +157,11 @@ impl StoreService {
     ) -> Self {
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         Self {
-            ids: ProposalIds::new(id),
+            proposal_ids: ProposalIds::new(id),
             workers: env.workers.clone(),
-            known,
+            cluster_view,
             watchers: Vec::new(),
-            changed_bytes: 0,
+            total_change_bytes: 0,
             rpc_client,
             turns: Turns::new(clock.clone()),
             clock,
@@ -169,12 +173,12 @@ impl StoreService {
             removed: false,
             backup_status: watch::channel(None).1,
             usage: watch::channel(ClusterUsage::default()).1,
-            history: Rc::new(Semaphore::new(1)),
+            history_lock: Rc::new(Semaphore::new(1)),
             history_queue: Rc::new(Semaphore::new(HISTORY_QUEUE_MAX)),
         }
     }
 
-    /// Sets where the service reads the status of the backup and the resource usage of all nodes and pods.
+    /// Sets the channels from which the service reads the backup's status and the resource usage of all nodes and pods.
     #[must_use]
     pub fn with_status_sources(
         mut self,
@@ -187,7 +191,7 @@ impl StoreService {
 
     /// Sets the default PodSecurity level, which applies to namespaces without a PodSecurity label.
     #[must_use]
-    pub fn with_security(mut self, pod_security: PodSecurity) -> Self {
+    pub fn with_pod_security(mut self, pod_security: PodSecurity) -> Self {
         self.pod_security = pod_security;
         self
     }
@@ -195,8 +199,10 @@ impl StoreService {
     /// Asks whether this node is still a member, if it has known no leader for [`LEADERLESS_TIMEOUT_MS`].
     fn check_membership(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
-        let known = self.known.borrow().clone();
-        let Some(known) = known.filter(|known| known.soft_state.leader.is_none()) else {
+        let cluster_view = self.cluster_view.borrow().clone();
+        let Some(cluster_view) =
+            cluster_view.filter(|cluster_view| cluster_view.soft_state.leader.is_none())
+        else {
             self.leaderless_since = None;
             return;
         };
@@ -207,8 +213,8 @@ impl StoreService {
         self.leaderless_since = None;
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
         let check = async move {
-            let (cluster, id) = (known.soft_state.cluster, known.soft_state.id);
-            let removed = is_removed(known, rpc_client).await;
+            let (cluster, id) = (cluster_view.soft_state.cluster, cluster_view.soft_state.id);
+            let removed = is_removed(cluster_view, rpc_client).await;
             me.do_send(RemovalChecked {
                 cluster,
                 id,
@@ -220,8 +226,8 @@ impl StoreService {
 
     fn leader_client(&self) -> LeaderClient {
         LeaderClient {
-            known: self.known.subscribe(),
-            ids: self.ids.clone(),
+            cluster_view: self.cluster_view.subscribe(),
+            proposal_ids: self.proposal_ids.clone(),
             workers: self.workers.clone(),
             peer: self.peer.clone(),
             rpc_client: self.rpc_client.clone(),
@@ -231,12 +237,13 @@ impl StoreService {
             pod_security: self.pod_security,
             backup_status: self.backup_status.clone(),
             usage: self.usage.clone(),
-            history: self.history.clone(),
+            history_lock: self.history_lock.clone(),
             history_queue: self.history_queue.clone(),
         }
     }
 
-    /// Registers a watcher for everything that is published from now on.
+    /// Registers a watcher for all future changes under `prefix`. Returns the current revision and the watcher's
+    /// channel.
     fn subscribe(&mut self, prefix: String) -> (Revision, mpsc::Receiver<Arc<Vec<Event>>>) {
         // Remove disconnected watchers here too, because `notify` does not run while nothing changes.
         self.watchers.retain(|watcher| !watcher.batches.is_closed());
@@ -247,18 +254,18 @@ impl StoreService {
             queued_offsets: VecDeque::new(),
         });
         let revision = self
-            .known
+            .cluster_view
             .borrow()
             .as_ref()
-            .map_or(0, |known| known.view.revision());
+            .map_or(0, |cluster_view| cluster_view.view.revision());
         (revision, events)
     }
 
     /// Sends each watcher the changes under its prefix. Drops watchers that are too slow or have disconnected.
     fn notify(&mut self, events: &Arc<Vec<Event>>) {
-        let start_offset = self.changed_bytes;
-        self.changed_bytes += events.iter().map(event_bytes).sum::<u64>();
-        let end_offset = self.changed_bytes;
+        let start_offset = self.total_change_bytes;
+        self.total_change_bytes += events.iter().map(event_bytes).sum::<u64>();
+        let end_offset = self.total_change_bytes;
         // Thousands of watchers may have the same prefix. They share one batch.
         let mut batches = BTreeMap::<String, Arc<Vec<Event>>>::new();
         self.watchers.retain_mut(|watcher| {
@@ -296,13 +303,19 @@ impl Handler<RemovalChecked> for StoreService {
     type Result = ();
 
     fn handle(&mut self, checked: RemovalChecked, _: &mut Self::Context) {
-        // A new epoch (the cluster's next life, after a recovery) may have begun during the check. A node that was
-        // removed from the old epoch may be a member of the new one.
-        let is_same_membership = |known: &ClusterView| {
-            let now = &known.soft_state;
-            now.leader.is_none() && (now.cluster, now.id) == (checked.cluster, checked.id)
+        // A new epoch (the cluster's next generation, after a recovery) may have begun during the check. A node that
+        // was removed from the old epoch may be a member of the new one.
+        let is_same_membership = |cluster_view: &ClusterView| {
+            let state = &cluster_view.soft_state;
+            state.leader.is_none() && (state.cluster, state.id) == (checked.cluster, checked.id)
         };
-        if !checked.removed || !self.known.borrow().as_ref().is_some_and(is_same_membership) {
+        if !checked.removed
+            || !self
+                .cluster_view
+                .borrow()
+                .as_ref()
+                .is_some_and(is_same_membership)
+        {
             return;
         }
         tracing::info!("this node was removed from the cluster; dropped its replica");
@@ -310,7 +323,7 @@ impl Handler<RemovalChecked> for StoreService {
         self.peer.do_send(StopElections(checked.cluster));
         // Clients whose watch ends will list again. Their new requests are forwarded to a node with a replica.
         self.watchers.clear();
-        self.known.send_replace(None);
+        self.cluster_view.send_replace(None);
     }
 }
 
@@ -331,9 +344,10 @@ impl Handler<Published> for StoreService {
         {
             // This node is not a member yet, or not any more: its state is not kept up to date, so it is not a replica.
             self.watchers.clear();
-            self.known.send_replace(None);
+            self.cluster_view.send_replace(None);
             return;
         }
+        // A node that has a leader again is no longer treated as removed.
         self.removed &= soft_state.leader.is_none();
         if self.removed {
             return;
@@ -345,11 +359,15 @@ impl Handler<Published> for StoreService {
         } else if !events.is_empty() {
             self.notify(&events);
         }
-        let before = self.known.borrow().as_ref().map(|k| k.soft_state.clone());
+        let before = self
+            .cluster_view
+            .borrow()
+            .as_ref()
+            .map(|previous| previous.soft_state.clone());
         for line in leadership_log_lines(before.as_ref(), &soft_state) {
             tracing::info!(term = soft_state.term, "{line}");
         }
-        self.known
+        self.cluster_view
             .send_replace(Some(ClusterView { view, soft_state }));
     }
 }
@@ -386,7 +404,7 @@ impl Handler<GetClusterView> for StoreService {
     type Result = MessageResult<GetClusterView>;
 
     fn handle(&mut self, _: GetClusterView, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.known.borrow().clone())
+        MessageResult(self.cluster_view.borrow().clone())
     }
 }
 
@@ -402,10 +420,10 @@ impl Handler<Submit> for StoreService {
     }
 }
 
-impl Handler<Consult> for StoreService {
+impl Handler<GetWebhookCalls> for StoreService {
     type Result = LocalBoxFuture<'static, Result<(Vec<Question>, View), Status>>;
 
-    fn handle(&mut self, consult: Consult, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, consult: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         Box::pin(
             self.turns
                 .enter()
@@ -414,18 +432,22 @@ impl Handler<Consult> for StoreService {
     }
 }
 
-impl Handler<SubmitHere> for StoreService {
+impl Handler<SubmitIfLeading> for StoreService {
     type Result = LocalBoxFuture<'static, Vec<Result<Reply, Status>>>;
 
-    fn handle(&mut self, SubmitHere(requests): SubmitHere, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        SubmitIfLeading(requests): SubmitIfLeading,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         Box::pin(self.leader_client().submit_if_leading(requests))
     }
 }
 
-impl Handler<Read> for StoreService {
+impl Handler<GetView> for StoreService {
     type Result = LocalBoxFuture<'static, Result<View, Status>>;
 
-    fn handle(&mut self, Read(consistency): Read, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, GetView(consistency): GetView, _: &mut Self::Context) -> Self::Result {
         match consistency {
             Consistency::Linearizable => Box::pin(self.leader_client().read_linearizable()),
             Consistency::AtLeast(revision) => {
@@ -440,10 +462,10 @@ impl Handler<Watch> for StoreService {
 
     fn handle(&mut self, Watch { prefix, after }: Watch, _: &mut Self::Context) -> Self::Result {
         let leader_client = self.leader_client();
-        let reached = leader_client.clone().read_at_least(after);
+        let catch_up = leader_client.clone().read_at_least(after);
         // Subscribe first, and then read the changes between `after` and the subscription, so that no change is missed.
-        Box::pin(reached.into_actor(self).then(move |reached, service, _| {
-            let subscribed = reached.map(|_| service.subscribe(prefix.clone()));
+        Box::pin(catch_up.into_actor(self).then(move |view, service, _| {
+            let subscribed = view.map(|_| service.subscribe(prefix.clone()));
             async move {
                 let (revision, events) = subscribed?;
                 let backlog = leader_client.history(prefix, after, revision).await?;
@@ -470,7 +492,7 @@ impl Handler<DescribeForwarded> for StoreService {
     type Result = LocalBoxFuture<'static, Result<ClusterStatus, Status>>;
 
     fn handle(&mut self, _: DescribeForwarded, _: &mut Self::Context) -> Self::Result {
-        Box::pin(self.leader_client().describe_here())
+        Box::pin(self.leader_client().describe_if_leading())
     }
 }
 
@@ -478,7 +500,7 @@ impl Handler<MeasureCluster> for StoreService {
     type Result = LocalBoxFuture<'static, Result<ClusterUsage, Status>>;
 
     fn handle(&mut self, _: MeasureCluster, _: &mut Self::Context) -> Self::Result {
-        Box::pin(self.leader_client().measure())
+        Box::pin(self.leader_client().cluster_usage())
     }
 }
 
@@ -486,7 +508,7 @@ impl Handler<MeasureForwarded> for StoreService {
     type Result = Result<ClusterUsage, Status>;
 
     fn handle(&mut self, _: MeasureForwarded, _: &mut Self::Context) -> Self::Result {
-        self.leader_client().measure_here()
+        self.leader_client().usage_if_leading()
     }
 }
 

@@ -14,11 +14,11 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::logs::{Logs, contact_of};
+use super::logs::{PodConnector, node_contact};
 use crate::actors::protocol::dial::dial_node;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::{
-    ConnectStream, FromPod, OpenStream, STREAM_PIECES_MAX, ToPod,
+    ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod,
 };
 use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
 use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
@@ -28,37 +28,37 @@ use crate::resource::Status;
 /// How long the pod's node may take to connect to the pod. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 20_000;
 
-impl Handler<OpenStream> for Logs {
+impl Handler<OpenStream> for PodConnector {
     type Result = LocalBoxFuture<'static, Result<Exec, Status>>;
 
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
-        let (network, read) = (Rc::clone(&self.network), self.read.clone());
+        let (network, store_reader) = (Rc::clone(&self.network), self.store_reader.clone());
         Box::pin(async move {
-            let Contact { address, token, .. } = contact_of(&read, &open.node).await?;
-            let unreachable = |reason: String| {
+            let Contact { address, token, .. } = node_contact(&store_reader, &open.node).await?;
+            let unreachable_error = |reason: String| {
                 Status::internal(format!("node {} cannot be reached: {reason}", open.node))
             };
             let opening = async {
                 let dialled =
                     dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
                 let ((outbox, mut inbox), _) =
-                    dialled.map_err(|error| unreachable(error.to_string()))?;
+                    dialled.map_err(|error| unreachable_error(error.to_string()))?;
                 let sent = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
-                sent.map_err(|error| unreachable(error.to_string()))?;
+                sent.map_err(|error| unreachable_error(error.to_string()))?;
                 let first_frame = inbox.next().await;
                 Ok::<_, Status>((outbox, inbox, first_frame))
             };
             let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
             let (outbox, inbox, first_frame) =
-                opened.map_err(|_| unreachable("no answer".to_owned()))??;
+                opened.map_err(|_| unreachable_error("no answer".to_owned()))??;
             match first_frame {
                 Some(Ok(FromListener::Stream(FromPod::Opened { stdin, terminal }))) => {
                     Ok(relay(outbox, inbox, stdin, terminal))
                 }
                 Some(Ok(FromListener::Stream(FromPod::Refused(status)))) => Err(status),
-                Some(Ok(_)) => Err(unreachable("an unexpected frame".to_owned())),
-                Some(Err(error)) => Err(unreachable(error.to_string())),
-                None => Err(unreachable("connection closed".to_owned())),
+                Some(Ok(_)) => Err(unreachable_error("an unexpected frame".to_owned())),
+                Some(Err(error)) => Err(unreachable_error(error.to_string())),
+                None => Err(unreachable_error("connection closed".to_owned())),
             }
         })
     }
@@ -71,12 +71,12 @@ fn relay(
     has_stdin: bool,
     has_terminal: bool,
 ) -> Exec {
-    let (stdin, inputs) = mpsc::channel(STREAM_PIECES_MAX);
-    let (size, sizes) = watch::channel(TerminalSize::default());
-    let (outputs, output) = mpsc::channel(STREAM_PIECES_MAX);
+    let (stdin, inputs) = mpsc::channel(STREAM_CHUNKS_MAX);
+    let (size, size_changes) = watch::channel(TerminalSize::default());
+    let (outputs, output) = mpsc::channel(STREAM_CHUNKS_MAX);
     let client_end = ClientEnd {
         inputs: has_stdin.then_some(inputs),
-        sizes: has_terminal.then_some(sizes),
+        size_changes: has_terminal.then_some(size_changes),
         outputs,
     };
     tokio::task::spawn_local(client_end.pump(outbox, inbox));
@@ -90,7 +90,7 @@ fn relay(
 /// The relay's ends of the channels to and from the client.
 struct ClientEnd {
     inputs: Option<mpsc::Receiver<Bytes>>,
-    sizes: Option<watch::Receiver<TerminalSize>>,
+    size_changes: Option<watch::Receiver<TerminalSize>>,
     outputs: mpsc::Sender<ExecOutput>,
 }
 
@@ -102,12 +102,14 @@ async fn next_chunk(chunks: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes>
     }
 }
 
-async fn next_size(sizes: &mut Option<watch::Receiver<TerminalSize>>) -> Option<TerminalSize> {
-    let Some(sizes) = sizes else {
+async fn next_size(
+    size_changes: &mut Option<watch::Receiver<TerminalSize>>,
+) -> Option<TerminalSize> {
+    let Some(size_changes) = size_changes else {
         return std::future::pending().await;
     };
-    sizes.changed().await.ok()?;
-    Some(*sizes.borrow_and_update())
+    size_changes.changed().await.ok()?;
+    Some(*size_changes.borrow_and_update())
 }
 
 impl ClientEnd {
@@ -115,7 +117,8 @@ impl ClientEnd {
     /// connection is broken, and the next read from the inbox reports that.
     async fn pump(mut self, outbox: Outbox<FromDialler>, mut inbox: Inbox<FromListener>) {
         let mut queued: VecDeque<ExecOutput> = VecDeque::new();
-        let mut credits = STREAM_PIECES_MAX;
+        // The number of input chunks that may still be sent without an acknowledgement (`Taken`).
+        let mut credits = STREAM_CHUNKS_MAX;
         let mut has_ended = false;
         while !has_ended || !queued.is_empty() {
             tokio::select! {
@@ -128,7 +131,7 @@ impl ClientEnd {
                 frame = inbox.next(), if !has_ended => match frame {
                     Some(Ok(FromListener::Stream(FromPod::Taken(taken)))) => credits += taken,
                     Some(Ok(FromListener::Stream(FromPod::Output(output))))
-                        if queued.len() < STREAM_PIECES_MAX =>
+                        if queued.len() < STREAM_CHUNKS_MAX =>
                     {
                         has_ended = matches!(output, ExecOutput::Ended(_));
                         queued.push_back(output);
@@ -154,9 +157,9 @@ impl ClientEnd {
                     };
                     drop(outbox.send(&FromDialler::Stream(frame)));
                 }
-                size = next_size(&mut self.sizes), if !has_ended => match size {
+                size = next_size(&mut self.size_changes), if !has_ended => match size {
                     Some(size) => drop(outbox.send(&FromDialler::Stream(ToPod::Size(size)))),
-                    None => self.sizes = None,
+                    None => self.size_changes = None,
                 },
             }
         }
@@ -197,7 +200,7 @@ struct PodEnd {
     exec: Exec,
     /// Input that the pod has not read yet.
     queued: VecDeque<Bytes>,
-    /// No more input will come.
+    /// Whether the client has closed its input.
     has_input_ended: bool,
 }
 
@@ -210,7 +213,7 @@ impl PodEnd {
         }
     }
 
-    /// Relays until the stream ends, and returns how it ended. `None` if the client has disconnected.
+    /// Relays until the stream ends, and returns how it ended. Returns `None` if the client has disconnected.
     async fn pump(
         mut self,
         outbox: &Outbox<FromListener>,
@@ -221,7 +224,8 @@ impl PodEnd {
             stdin: self.exec.stdin.is_some(),
             terminal: self.exec.size.is_some(),
         })?;
-        let mut credits = STREAM_PIECES_MAX;
+        // The number of output chunks that may still be sent without an acknowledgement (`Taken`).
+        let mut credits = STREAM_CHUNKS_MAX;
         loop {
             if self.has_input_ended && self.queued.is_empty() {
                 self.exec.stdin = None;
@@ -238,7 +242,7 @@ impl PodEnd {
                 },
                 is_written = write_next_chunk(stdin, &mut self.queued), if has_input => {
                     if !is_written {
-                        // The command has closed its input. The client is not notified, and may still send the rest.
+                        // The command has closed its input. The client is not notified, and may still send more input.
                         self.exec.stdin = None;
                     }
                     send(FromPod::Taken(1))?;
@@ -258,16 +262,17 @@ impl PodEnd {
         }
     }
 
-    /// Handles a frame from the client's node. Returns `None` if that node exceeds the flow control limit.
+    /// Handles a frame from the client's node. Returns `None` if that node breaks the protocol: it exceeds the flow
+    /// control limit, or opens the stream a second time.
     fn on_frame(&mut self, frame: ToPod, credits: &mut usize) -> Option<()> {
         match frame {
-            ToPod::Input(chunk) if self.queued.len() < STREAM_PIECES_MAX => {
+            ToPod::Input(chunk) if self.queued.len() < STREAM_CHUNKS_MAX => {
                 self.queued.push_back(chunk);
             }
             ToPod::InputEnded => self.has_input_ended = true,
             ToPod::Size(size) => {
-                if let Some(sizes) = &self.exec.size {
-                    sizes.send_replace(size);
+                if let Some(size_sender) = &self.exec.size {
+                    size_sender.send_replace(size);
                 }
             }
             ToPod::Taken(taken) => *credits += taken,

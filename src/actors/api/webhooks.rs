@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper_util::rt::TokioIo;
-use kagero_trust::{Pair, certificate_pem, key_pem};
+use kagero_trust::{ChainAndKey, certificate_pem, key_pem};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -25,8 +25,8 @@ use super::ports::{Backend, endpoint_work_bytes, into_stream, service_endpoint};
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
-use crate::env::tls::User;
-use crate::env::workers::Workers;
+use crate::env::tls::TlsClient;
+use crate::env::workers::WorkerThreads;
 use crate::resource::outside::{Address, Answer, Question};
 use crate::resource::schema::document;
 use crate::store::View;
@@ -34,17 +34,18 @@ use crate::store::View;
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
-/// Responses up to this size, in bytes, do not count towards [`BUDGET_KIB`].
+/// Responses up to this size, in bytes, do not count towards [`RESPONSES_BUDGET_KIB`].
 const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
 /// The memory limit for all responses above [`UNBUDGETED_BYTES_MAX`] together, in KiB.
-const BUDGET_KIB: usize = 32 << 10;
+const RESPONSES_BUDGET_KIB: usize = 32 << 10;
 
 /// The HTTP client for webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Webhooks {
     network: Rc<dyn Network>,
     streams: Recipient<OpenStream>,
-    workers: Workers,
+    workers: WorkerThreads,
+    /// The memory that is still available for large responses. One permit stands for one KiB.
     budget: Rc<Semaphore>,
     /// Counts the calls, so that the pods of a Service are called in turn.
     call_count: Rc<Cell<usize>>,
@@ -52,12 +53,16 @@ pub struct Webhooks {
 
 impl Webhooks {
     /// Connects to URLs through `network`, and to pods through `streams`.
-    pub fn new(network: Rc<dyn Network>, streams: Recipient<OpenStream>, workers: Workers) -> Self {
+    pub fn new(
+        network: Rc<dyn Network>,
+        streams: Recipient<OpenStream>,
+        workers: WorkerThreads,
+    ) -> Self {
         Self {
             network,
             streams,
             workers,
-            budget: Rc::new(Semaphore::new(BUDGET_KIB)),
+            budget: Rc::new(Semaphore::new(RESPONSES_BUDGET_KIB)),
             call_count: Rc::default(),
         }
     }
@@ -80,7 +85,7 @@ impl Webhooks {
         let host = host.trim_matches(['[', ']']).to_owned();
         let stream = self.connect(view, &question.server.address, &url).await?;
         let network = self.network.clone();
-        let tls = User::new(network, &question.server.ca_bundle, None, &host)?;
+        let tls = TlsClient::new(network, &question.server.ca_bundle, None, &host)?;
         let stream = tls.secure(stream).await?;
         let body = question.body.to_string();
         let request = hyper::Request::post(format!(
@@ -95,7 +100,8 @@ impl Webhooks {
             .header(USER_AGENT, "kagero-admission")
             .body(Full::new(Bytes::from(body)))
             .map_err(io::Error::other)?;
-        // An answer about one object has the limits of a client's body. A conversion may return many objects.
+        // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. They
+        // do not apply to a ConversionReview, whose answer may contain many objects.
         let is_review = question.body["kind"] == "AdmissionReview";
         self.request(stream, request, is_review).await
     }
@@ -106,29 +112,31 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<Value> {
-        self.request(stream, request, false).await
+        let applies_object_limits = false;
+        self.request(stream, request, applies_object_limits).await
     }
 
-    /// Like [`Self::request_json`]. With `is_limited`, the answer must be within the limits of `resource/limits.rs`.
+    /// Like [`Self::request_json`]. If `applies_object_limits` is true, the answer must be within the limits of
+    /// `resource/limits.rs`.
     async fn request(
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
-        is_limited: bool,
+        applies_object_limits: bool,
     ) -> io::Result<Value> {
         let handshake_result = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
         let response_json = async {
-            let answer = sender.send_request(request).await;
-            let answer = answer.map_err(io::Error::other)?;
-            if answer.status() != hyper::StatusCode::OK {
-                let status = answer.status();
+            let response = sender.send_request(request).await;
+            let response = response.map_err(io::Error::other)?;
+            if response.status() != hyper::StatusCode::OK {
+                let status = response.status();
                 return Err(io::Error::other(format!("the server answered {status}")));
             }
-            let (body, _permits) = self.read_body(answer.into_body()).await?;
+            let (body, _permits) = self.read_body(response.into_body()).await?;
             let bytes = body.len();
             let parse = move || {
-                if is_limited {
+                if applies_object_limits {
                     let document = document::from_json(&body).map_err(io::Error::other)?;
                     return Ok(document.value);
                 }
@@ -139,24 +147,24 @@ impl Webhooks {
         };
         tokio::select! {
             biased;
-            answered = response_json => answered,
+            result = response_json => result,
             Err(error) = connection => Err(io::Error::other(error)),
         }
     }
 
     /// Connects to a port of a Service, without TLS.
-    pub async fn open(
+    pub async fn connect_to_service(
         &self,
         view: &View,
         namespace: &str,
         name: &str,
         port: &str,
     ) -> io::Result<BoxStream> {
-        let counter = self.call_count.get();
-        self.call_count.set(counter.wrapping_add(1));
+        let call_number = self.call_count.get();
+        self.call_count.set(call_number.wrapping_add(1));
         let (bytes, view) = (endpoint_work_bytes(view, namespace), view.clone());
         let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
-        let find = move || service_endpoint(&view, &namespace, &name, &port, counter);
+        let find = move || service_endpoint(&view, &namespace, &name, &port, call_number);
         let backend = self.workers.run(bytes, find).await;
         let backend = backend.map_err(io::Error::other)?;
         self.connect_backend(backend.map_err(io::Error::other)?)
@@ -165,11 +173,11 @@ impl Webhooks {
 
     /// Starts TLS on `stream`. The server's certificate must be signed by one of `authorities` (PEM). If `authorities`
     /// is `None`, the server's certificate is not verified.
-    pub async fn secure(
+    pub async fn start_tls(
         &self,
         stream: BoxStream,
         authorities: Option<&[u8]>,
-        client_identity: Option<&Pair>,
+        client_identity: Option<&ChainAndKey>,
         host: &str,
     ) -> io::Result<BoxStream> {
         let Some(authorities) = authorities else {
@@ -197,7 +205,7 @@ impl Webhooks {
         let client_identity = client_identity
             .as_ref()
             .map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));
-        let user = User::new(self.network.clone(), authorities, client_identity, host)?;
+        let user = TlsClient::new(self.network.clone(), authorities, client_identity, host)?;
         user.secure(stream).await
     }
 
@@ -213,14 +221,18 @@ impl Webhooks {
                 name,
                 port,
                 ..
-            } => return self.open(view, namespace, name, &port.to_string()).await,
+            } => {
+                return self
+                    .connect_to_service(view, namespace, name, &port.to_string())
+                    .await;
+            }
         };
         self.connect_backend(backend).await
     }
 
     async fn connect_backend(&self, backend: Backend) -> io::Result<BoxStream> {
         match backend {
-            Backend::Address(address) => self.network.connect_client(&address).await,
+            Backend::Address(address) => self.network.connect_without_tls(&address).await,
             Backend::Pod(open) => {
                 let opened = self.streams.send(open).await;
                 let opened = opened.unwrap_or_else(|_| Err(stopping()));
@@ -229,7 +241,8 @@ impl Webhooks {
         }
     }
 
-    /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
+    /// Reads a response. Fails if it is too large, or if all responses together use too much memory. The returned
+    /// permits reserve the response's memory until they are dropped.
     async fn read_body(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
         let (mut buffer, mut permits) = (BytesMut::new(), Vec::new());
         while let Some(frame) = body.frame().await {

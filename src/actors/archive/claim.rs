@@ -4,27 +4,28 @@
 //! file decides what a claim allows. A claim lists *seeds*: the peer addresses at which its cluster can be found.
 //!
 //! **Why only one cluster continues from an archived state.** A node begins an epoch when it bootstraps or recovers a
-//! cluster. The node first checks each earlier valid claim. Each must belong either to the node's own cluster or to a
-//! cluster that is gone (its seeds and nodes hold no state). Then the node claims the number after the latest claimed
-//! epoch, by creating the object with that number. Afterwards the node begins the epoch at once or never. So two nodes
-//! that do not know each other try to claim the same number, and only one of them succeeds.
+//! cluster. The node first checks each earlier valid claim. Each of these claims must belong either to the node's own
+//! cluster or to a cluster that is gone (its seeds and nodes hold no state). Then the node claims the number after the
+//! latest claimed epoch, by creating the object with that number. Two nodes that do not know each other therefore try
+//! to claim the same number, and only one of them succeeds. That node either begins the epoch at once, or never begins
+//! it.
 //!
 //! A node that starts later sees the claim. It queries the claim's seeds and the *claimant*, the node that made the
 //! claim. The claimant answers for as long as it may still begin the epoch (`joiner/restore.rs`). A claim whose epoch
-//! never began blocks all other nodes until the claim is declared *void*. [`Claim::never_begun`] decides whether a
-//! claim is void, and a second object next to the claim records the decision.
+//! never began blocks all other nodes until the claim is declared *void*. [`Claim::epoch_never_began`] decides whether
+//! a claim is void, and a second object next to the claim records the decision.
 //!
 //! **Why the epoch of a void claim never begins.** Only the process that made the claim can begin the epoch, and only
-//! while it belongs to no cluster. There are two cases:
+//! while it belongs to no cluster. A claim is declared void in two cases:
 //!
 //! 1. That process answers and belongs to another epoch. It stays in that cluster for ever, so it has not begun the
 //!    claimed epoch and never will. This is certain.
-//! 2. That process is dead, which a new process in its place proves. It can no longer begin the epoch, but it may have
-//!    done so before it died, and nodes that had joined by then could continue it. Two facts make that unlikely. First,
-//!    neither the new process nor any of the claim's seeds belongs to the epoch, although the epoch's leader would
-//!    contact them all within seconds. Second, the archive holds no data of the epoch, although a leader writes its
-//!    node list there at once. The remaining risk is an epoch whose first node died within moments, and whose other
-//!    voters are all cut off from all seeds and from the archive.
+//! 2. That process is dead. The proof is that a new process answers on the same machine and at the same address. The
+//!    dead process may have begun the epoch before it died, and nodes that had joined by then could continue the epoch.
+//!    Two checks make that unlikely. First, neither the new process nor any of the claim's seeds belongs to the epoch,
+//!    although the epoch's leader would contact them all within seconds. Second, the archive holds no data of the
+//!    epoch, although a leader writes its node list there at once. The remaining risk is an epoch whose first node died
+//!    within moments, and whose other voters are all cut off from all seeds and from the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,13 +59,13 @@ pub enum Purpose {
 pub struct Claim {
     /// The cluster's id.
     pub cluster: u64,
-    /// The epoch claimed.
-    #[serde(rename = "generation")] // as every version has written it
+    /// The claimed epoch.
+    #[serde(rename = "generation")] // the name in existing archives
     pub epoch: u64,
     /// How the epoch begins.
     pub purpose: Purpose,
     /// The id of the process (the incarnation) that made the claim. Only that process may begin the epoch.
-    #[serde(rename = "founder")] // as every version has written it
+    #[serde(rename = "founder")] // the name in existing archives
     pub claimant: PeerId,
     /// The name of the claimant's node.
     pub node: String,
@@ -88,7 +89,7 @@ pub enum ClaimRefused {
         "epoch {epoch} was claimed by {node} at {time} for a cluster with other seeds ({seeds}), which may be alive; \
          if it is gone for good, start with --init; for a second cluster, use another URL"
     )]
-    OthersMayLive {
+    OtherClusterMayBeAlive {
         /// The epoch.
         epoch: u64,
         /// The name of the node that claimed it.
@@ -137,7 +138,7 @@ pub(super) fn name(epoch: u64) -> String {
     format!("{FOLDER}{epoch:020}{CLAIM_SUFFIX}")
 }
 
-/// The object name that makes an epoch's claim void.
+/// The name of the object that makes an epoch's claim void.
 pub(super) fn void_name(epoch: u64) -> String {
     format!("{FOLDER}{epoch:020}{VOID_SUFFIX}")
 }
@@ -208,12 +209,12 @@ impl Claim {
         if self.seeds.iter().all(was_queried) {
             return Ok(());
         }
-        let all: Vec<&str> = self.seeds.iter().map(String::as_str).collect();
-        Err(ClaimRefused::OthersMayLive {
+        let claim_seeds: Vec<&str> = self.seeds.iter().map(String::as_str).collect();
+        Err(ClaimRefused::OtherClusterMayBeAlive {
             epoch: self.epoch,
             node: self.node.clone(),
             time: self.time.clone(),
-            seeds: all.join(", "),
+            seeds: claim_seeds.join(", "),
         })
     }
 
@@ -239,11 +240,12 @@ impl Claim {
     ///
     /// `reports` must include the reports from the claim's [addresses](Self::addresses), keyed by the queried address.
     /// `has_archived_data` is true if the archive holds any data of this epoch or a later one.
-    pub fn never_begun(
+    pub fn epoch_never_began(
         &self,
         reports: &BTreeMap<String, RecoveryReport>,
         has_archived_data: bool,
     ) -> bool {
+        // A report has a summary only if its process belongs to a cluster.
         let summaries = || {
             reports
                 .values()
@@ -251,26 +253,30 @@ impl Claim {
         };
         let continues_epoch =
             |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
-        if self.purpose == Purpose::Keeping || summaries().any(|(_, a)| continues_epoch(a.cluster))
+        if self.purpose == Purpose::Keeping
+            || summaries().any(|(_, summary)| continues_epoch(summary.cluster))
         {
             return false;
         }
-        // The node that claimed a recovery belongs to the previous epoch until it begins the next.
+        // A claimant that belongs to another epoch has given up its bootstrap. This is not true for a recovery, whose
+        // claimant belongs to the previous epoch until it begins the claimed one.
         let is_bootstrap = self.purpose == Purpose::Formation;
-        let gave_up = is_bootstrap && summaries().any(|(report, _)| report.id == self.claimant);
+        let claimant_gave_up =
+            is_bootstrap && summaries().any(|(report, _)| report.id == self.claimant);
         let is_successor = |report: &RecoveryReport| {
             let process = &report.process;
             let is_same_machine = process.name == self.node && process.machine == self.machine;
             is_same_machine && process.address == self.address && report.id != self.claimant
         };
-        let is_alive = reports.values().any(|report| report.id == self.claimant);
-        let is_dead = !is_alive && !self.address.is_empty() && reports.values().any(is_successor);
+        let is_claimant_alive = reports.values().any(|report| report.id == self.claimant);
+        let is_claimant_dead =
+            !is_claimant_alive && !self.address.is_empty() && reports.values().any(is_successor);
         // Each seed must answer with a different process id, because an attacker could route the requests for two seeds
         // to the same process.
-        let answered = self.seeds.iter().filter_map(|seed| reports.get(seed));
-        let answered: BTreeSet<PeerId> = answered.map(|report| report.id).collect();
-        let all_answered = answered.len() == self.seeds.len();
-        gave_up || is_dead && all_answered && !has_archived_data
+        let seed_reports = self.seeds.iter().filter_map(|seed| reports.get(seed));
+        let seed_ids: BTreeSet<PeerId> = seed_reports.map(|report| report.id).collect();
+        let all_seeds_answered = seed_ids.len() == self.seeds.len();
+        claimant_gave_up || (is_claimant_dead && all_seeds_answered && !has_archived_data)
     }
 
     /// The error for a cluster that wants to save to the archive or to recover, but finds this claim of a later epoch.
@@ -374,11 +380,11 @@ mod tests {
         let claim = claim(3, Purpose::Formation);
         let all = seeds(&["c:1", "b:1", "a:1"]);
         assert_eq!(claim.check_may_bootstrap(&all, "c:1"), Ok(()));
-        let some = seeds(&["a:1", "c:1"]);
-        let refused = claim.check_may_bootstrap(&some, "c:1").unwrap_err();
+        let some_seeds = seeds(&["a:1", "c:1"]);
+        let refused = claim.check_may_bootstrap(&some_seeds, "c:1").unwrap_err();
         assert!(refused.to_string().contains("a:1, b:1"), "{refused}");
         assert_eq!(
-            claim.check_may_bootstrap(&some, "b:1"),
+            claim.check_may_bootstrap(&some_seeds, "b:1"),
             Ok(()),
             "the node's own address should count as queried"
         );
@@ -386,19 +392,21 @@ mod tests {
 
     #[test]
     fn a_recovery_skips_only_its_own_aborted_attempt() {
-        let (alive, others) = ([PeerId(1)].into(), [PeerId(2)].into());
-        assert!(claim(3, Purpose::Recovery).is_aborted_recovery(&alive));
-        assert!(!claim(3, Purpose::Recovery).is_aborted_recovery(&others));
-        assert!(!claim(3, Purpose::Formation).is_aborted_recovery(&alive));
+        let (with_claimant, without_claimant) = ([PeerId(1)].into(), [PeerId(2)].into());
+        assert!(claim(3, Purpose::Recovery).is_aborted_recovery(&with_claimant));
+        assert!(!claim(3, Purpose::Recovery).is_aborted_recovery(&without_claimant));
+        assert!(!claim(3, Purpose::Formation).is_aborted_recovery(&with_claimant));
     }
 
-    /// The process that made the claim, the next process on its machine, and the process at the claim's other seed.
+    /// The id of the process that made the claim.
     const CLAIMANT: u64 = 1;
+    /// The id of the next process on the claimant's machine.
     const SUCCESSOR: u64 = 11;
+    /// The id of the process at the claim's other seed.
     const SEED: u64 = 2;
 
     /// Whether a claim of epoch 3 is void, given the answers of its two seeds. An answer is a process id and the epoch
-    /// that the process belongs to.
+    /// that the process belongs to. The last argument says whether the archive holds data of epoch 3.
     fn is_void(
         purpose: Purpose,
         first: Option<(u64, Option<u64>)>,
@@ -408,17 +416,17 @@ mod tests {
         let first = first.map(|(id, epoch)| report_of("a:1", id, epoch));
         let second = second.map(|(id, epoch)| report_of("b:1", id, epoch));
         let reports = first.into_iter().chain(second).collect();
-        claim(3, purpose).never_begun(&reports, has_archived_data)
+        claim(3, purpose).epoch_never_began(&reports, has_archived_data)
     }
 
     #[test]
     fn a_claim_is_void_once_its_claimant_belongs_to_another_epoch() {
         use Purpose::{Formation, Recovery};
-        let (unjoined, joined, began) = (None, Some(2), Some(3));
+        let (no_epoch, earlier_epoch, claimed_epoch) = (None, Some(2), Some(3));
         let claimant = |epoch| Some((CLAIMANT, epoch));
-        assert!(is_void(Formation, claimant(joined), None, false));
+        assert!(is_void(Formation, claimant(earlier_epoch), None, false));
         assert!(
-            is_void(Formation, claimant(joined), None, true),
+            is_void(Formation, claimant(earlier_epoch), None, true),
             "the claim should be void, because another node wrote the archived data"
         );
         assert!(
@@ -427,51 +435,56 @@ mod tests {
         );
         assert!(!is_void(
             Formation,
-            claimant(unjoined),
-            Some((SEED, joined)),
+            claimant(no_epoch),
+            Some((SEED, earlier_epoch)),
             false
         ));
-        assert!(!is_void(Formation, claimant(began), None, false));
+        assert!(!is_void(Formation, claimant(claimed_epoch), None, false));
         assert!(!is_void(
             Formation,
-            claimant(joined),
-            Some((SEED, began)),
+            claimant(earlier_epoch),
+            Some((SEED, claimed_epoch)),
             false
         ));
-        let may_begin_yet = is_void(Recovery, claimant(joined), Some((SEED, joined)), false);
-        assert!(!may_begin_yet);
+        let is_recovery_void = is_void(
+            Recovery,
+            claimant(earlier_epoch),
+            Some((SEED, earlier_epoch)),
+            false,
+        );
+        assert!(!is_recovery_void, "the claimant may still begin the epoch");
     }
 
     #[test]
     fn a_claim_is_void_once_its_claimant_is_dead_and_no_node_is_in_its_epoch() {
         use Purpose::{Formation, Keeping, Recovery};
         let (earlier, later) = (Some(2), Some(4));
-        let died = Some((SUCCESSOR, None));
+        let successor = Some((SUCCESSOR, None));
         let seed = |epoch| Some((SEED, epoch));
-        assert!(is_void(Formation, died, seed(earlier), false));
-        assert!(is_void(Recovery, died, seed(None), false));
+        assert!(is_void(Formation, successor, seed(earlier), false));
+        assert!(is_void(Recovery, successor, seed(None), false));
         assert!(
-            !is_void(Keeping, died, seed(earlier), false),
+            !is_void(Keeping, successor, seed(earlier), false),
             "the claim should stay valid if the epoch began before the claim"
         );
         assert!(
-            !is_void(Formation, died, seed(earlier), true),
+            !is_void(Formation, successor, seed(earlier), true),
             "the claim should stay valid if the archive has data of the epoch"
         );
         assert!(
-            !is_void(Formation, died, None, false),
+            !is_void(Formation, successor, None, false),
             "the claim should stay valid if a seed does not answer"
         );
         assert!(
-            !is_void(Formation, died, died, false),
+            !is_void(Formation, successor, successor, false),
             "the claim should stay valid if one process answers for both seeds"
         );
         assert!(
-            !is_void(Formation, died, seed(later), false),
+            !is_void(Formation, successor, seed(later), false),
             "the claim should stay valid if a seed is in a later epoch"
         );
         assert!(
-            !is_void(Formation, died, Some((CLAIMANT, None)), false),
+            !is_void(Formation, successor, Some((CLAIMANT, None)), false),
             "the claim should stay valid if the claimant is alive at another address"
         );
     }

@@ -27,7 +27,7 @@ pub struct Header {
     /// The cluster's id.
     pub cluster: u64,
     /// The cluster's epoch.
-    #[serde(rename = "generation")] // as every version has written it
+    #[serde(rename = "generation")] // the name in existing archives
     pub epoch: u64,
     /// The term of the entry at `index`.
     pub term: Term,
@@ -37,16 +37,16 @@ pub struct Header {
     pub revision: Revision,
     /// When the snapshot was taken, in milliseconds since the Unix epoch, on the leader's clock.
     pub time_ms: i64,
-    /// The leader that took it.
+    /// The name of the leader that took the snapshot.
     pub node: String,
 }
 
 /// A snapshot's name. Names are ordered from the oldest snapshot to the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name {
+pub struct SnapshotName {
     /// The epoch.
     pub epoch: u64,
-    /// The last entry that it contains.
+    /// The index of the last log entry that the snapshot contains.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
@@ -60,7 +60,7 @@ pub enum Unreadable {
     /// Too short for a header.
     #[error("it is truncated or not a snapshot")]
     Truncated,
-    /// Damaged.
+    /// The trailer does not match the header and the body.
     #[error("its checksum does not match")]
     Checksum,
     /// The header is not valid JSON.
@@ -69,15 +69,15 @@ pub enum Unreadable {
     /// The state cannot be read.
     #[error(transparent)]
     Body(#[from] RestoreError),
-    /// Its name or header describes another snapshot.
+    /// The object's name or header does not match the content.
     #[error("it contains another snapshot, which does not match its name")]
     Misnamed,
 }
 
 impl Header {
     /// The snapshot's name.
-    pub fn name(&self) -> Name {
-        Name {
+    pub fn name(&self) -> SnapshotName {
+        SnapshotName {
             epoch: self.epoch,
             index: self.index,
             term: self.term,
@@ -94,13 +94,13 @@ impl Header {
     }
 }
 
-impl Name {
+impl SnapshotName {
     /// The object's path.
     pub fn path(&self) -> String {
         self.path_in(FOLDER, SUFFIX)
     }
 
-    /// Reads an object's path; `None` if it is not a snapshot's.
+    /// Parses an object's path. Returns `None` if it is not the path of a snapshot.
     pub fn parse(path: &str) -> Option<Self> {
         Self::parse_in(FOLDER, SUFFIX, path)
     }
@@ -116,7 +116,7 @@ impl Name {
         format!("{folder}{cluster:016x}/{epoch:020}/{term:020}-{index:020}{suffix}")
     }
 
-    /// Reads what [`Name::path_in`] wrote.
+    /// Reads what [`SnapshotName::path_in`] wrote.
     pub(super) fn parse_in(folder: &str, suffix: &str, path: &str) -> Option<Self> {
         let mut parts = path.strip_prefix(folder)?.split('/');
         let cluster = u64::from_str_radix(parts.next()?, 16).ok()?;
@@ -136,11 +136,15 @@ impl Name {
 pub fn encode(header: &Header, body: Bytes) -> Vec<Bytes> {
     let header = serde_json::to_vec(header).expect("a header has only string keys");
     let length = u32::try_from(header.len()).expect("a header has only a few hundred bytes");
-    let mut head = BytesMut::with_capacity(LENGTH_BYTES + header.len());
-    head.put_u32_le(length);
-    head.put_slice(&header);
+    let mut length_and_header = BytesMut::with_capacity(LENGTH_BYTES + header.len());
+    length_and_header.put_u32_le(length);
+    length_and_header.put_slice(&header);
     let trailer = trailer_checksum(&header, &body).to_le_bytes();
-    vec![head.freeze(), body, Bytes::copy_from_slice(&trailer)]
+    vec![
+        length_and_header.freeze(),
+        body,
+        Bytes::copy_from_slice(&trailer),
+    ]
 }
 
 /// The checksum over the header and the body's own checksum.
@@ -187,16 +191,16 @@ mod tests {
     #[test]
     fn a_name_is_parsed_back_from_its_path() {
         let name = header().name();
-        assert_eq!(Name::parse(&name.path()), Some(name));
+        assert_eq!(SnapshotName::parse(&name.path()), Some(name));
         let path = "snapshots/00000000000000ab/00000000000000000002/00000000000000000003-00000000000000000040.kagero";
         assert_eq!(name.path(), path);
-        for other in [
+        for invalid_path in [
             "snapshots/x",
             "generations/1.json",
             &path[..90],
             "snapshots/ab/2/3-40.kagero",
         ] {
-            assert_eq!(Name::parse(other), None, "{other}");
+            assert_eq!(SnapshotName::parse(invalid_path), None, "{invalid_path}");
         }
     }
 
@@ -204,18 +208,25 @@ mod tests {
     fn damaged_snapshot_is_refused() {
         let body = Store::new().snapshot().encode();
         let intact = Bytes::from(encode(&header(), body).concat());
-        let (read, body) = decode(&intact).unwrap();
-        assert_eq!(read, header());
+        let (decoded_header, body) = decode(&intact).unwrap();
+        assert_eq!(decoded_header, header());
         Store::restore(&body).unwrap();
-        let read = |bytes: Vec<u8>| -> Result<Store, Unreadable> {
+        let restore = |bytes: Vec<u8>| -> Result<Store, Unreadable> {
             let (_, body) = decode(&bytes.into())?;
             Ok(Store::restore(&body)?)
         };
-        for at in 0..intact.len() {
+        for offset in 0..intact.len() {
             let mut damaged = intact.to_vec();
-            damaged[at] ^= 0x10;
-            assert!(read(damaged).is_err(), "byte {at} of {}", intact.len());
-            assert!(read(intact[..at].to_vec()).is_err(), "cut off at {at}");
+            damaged[offset] ^= 0x10;
+            assert!(
+                restore(damaged).is_err(),
+                "byte {offset} of {}",
+                intact.len()
+            );
+            assert!(
+                restore(intact[..offset].to_vec()).is_err(),
+                "cut off at {offset}"
+            );
         }
     }
 }

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::super::protocol::registration::nodes;
+use super::super::protocol::registration::registered_nodes;
 use super::super::protocol::wire::Contact;
-use super::format::Name;
+use super::format::SnapshotName;
 use crate::raft::{Index, PeerId, Term};
 use crate::store::View;
 
@@ -32,22 +32,22 @@ pub struct NodeList {
     /// The cluster's id.
     pub cluster: u64,
     /// The cluster's epoch.
-    #[serde(rename = "generation")] // as every version has written it
+    #[serde(rename = "generation")] // the name in existing archives
     pub epoch: u64,
     /// The term of the entry at `index`.
     pub term: Term,
     /// The list reflects the state at this log index.
     pub index: Index,
-    /// The leader that wrote it.
+    /// The name of the leader that wrote the list.
     pub node: String,
     /// The nodes, by incarnation id (the id of one run of a node's process).
-    pub nodes: BTreeMap<String, Listed>,
+    pub nodes: BTreeMap<String, ListedNode>,
 }
 
 /// One node in a [`NodeList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Listed {
+pub struct ListedNode {
     /// Its name.
     pub name: String,
     /// Its peer address.
@@ -55,12 +55,12 @@ pub struct Listed {
     /// The id of the node's machine. Empty in lists that earlier versions of Kagero wrote.
     #[serde(default)]
     pub machine_id: String,
-    /// The id of the machine's boot.
+    /// The machine's boot id, which changes at each reboot.
     #[serde(default)]
     pub boot_id: String,
 }
 
-impl From<Contact> for Listed {
+impl From<Contact> for ListedNode {
     fn from(contact: Contact) -> Self {
         let Contact {
             name,
@@ -78,17 +78,19 @@ impl From<Contact> for Listed {
     }
 }
 
-/// A node list's name. Names are ordered from the oldest list to the newest.
+/// A node list's name, which has the same parts as a snapshot's name. Names are ordered from the oldest list to the
+/// newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NodeListName(pub Name);
+pub struct NodeListName(pub SnapshotName);
 
 /// All nodes of a cluster: those with a Node object in `view`, and the Raft members, whose Node object may be gone.
+/// Each item of `members` is a Raft id with its encoded [`Contact`].
 pub fn listed_nodes<'a>(
     view: &View,
     members: impl Iterator<Item = (&'a PeerId, &'a Bytes)>,
-) -> BTreeMap<String, Listed> {
+) -> BTreeMap<String, ListedNode> {
     let members = members.filter_map(|(id, bytes)| Some((*id, Contact::decode(bytes).ok()?)));
-    let nodes = nodes(view).map(|(_, id, contact)| (id, contact));
+    let nodes = registered_nodes(view).map(|(_, id, contact)| (id, contact));
     let entry = |(id, contact): (PeerId, Contact)| (id.to_string(), contact.into());
     members.chain(nodes).map(entry).collect()
 }
@@ -96,7 +98,7 @@ pub fn listed_nodes<'a>(
 impl NodeList {
     /// The list's name.
     pub fn name(&self) -> NodeListName {
-        NodeListName(Name {
+        NodeListName(SnapshotName {
             epoch: self.epoch,
             index: self.index,
             term: self.term,
@@ -121,9 +123,9 @@ impl NodeListName {
         self.0.path_in(FOLDER, SUFFIX)
     }
 
-    /// Reads an object's path; `None` if it is not a node list's.
+    /// Parses an object's path. Returns `None` if it is not the path of a node list.
     pub fn parse(path: &str) -> Option<Self> {
-        Name::parse_in(FOLDER, SUFFIX, path).map(Self)
+        SnapshotName::parse_in(FOLDER, SUFFIX, path).map(Self)
     }
 }
 
@@ -133,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_node_list_is_read_as_it_was_written_and_found_by_its_name() {
-        let listed = Listed {
+        let listed_node = ListedNode {
             name: "n1".into(),
             address: "a:1".into(),
             machine_id: "m".into(),
@@ -145,19 +147,19 @@ mod tests {
             term: 3,
             index: 40,
             node: "n1".into(),
-            nodes: [(PeerId(1).to_string(), listed)].into(),
+            nodes: [(PeerId(1).to_string(), listed_node)].into(),
         };
         assert_eq!(NodeList::decode(&node_list.encode()).unwrap(), node_list);
         let name = node_list.name();
         assert_eq!(NodeListName::parse(&name.path()), Some(name));
-        for other in [
+        for invalid_path in [
             "rosters/x",
             "snapshots/ab/2/3-40.json",
             "rosters/ab/2/3-40.json",
         ] {
-            assert_eq!(NodeListName::parse(other), None, "{other}");
+            assert_eq!(NodeListName::parse(invalid_path), None, "{invalid_path}");
         }
-        let later = NodeListName(Name {
+        let later = NodeListName(SnapshotName {
             index: 41,
             term: 1,
             ..name.0

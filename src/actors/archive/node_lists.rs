@@ -11,19 +11,19 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Node;
 use tokio::time::Instant;
 
-use super::ownership::{ArchiveOwner, NotOwner};
+use super::ownership::{ArchiveOwner, OwnershipError};
 use super::snapshots::SnapshotMetrics;
-use super::{Listed, NodeList, listed_nodes};
+use super::{ListedNode, NodeList, listed_nodes};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::actors::protocol::registration::registered;
+use crate::actors::protocol::registration::read_registration;
 use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use crate::store::{Event, Record};
 
 /// The shortest time between two writes, so that many nodes joining at once cause only one or two writes.
 ///
-/// Each write needs five or six requests to the object store: it also checks that the archive still belongs to this
-/// cluster, lists the node lists, and removes the previous list. So a cluster whose nodes change all the time makes six
-/// requests a second.
+/// Each write needs five or six requests to the object store, because it also checks that the archive still belongs to
+/// this cluster, lists the node lists, and removes the previous list. So a cluster whose nodes change all the time
+/// makes six requests a second.
 const WRITE_INTERVAL_MS: u64 = 1_000;
 /// The longest pause between two writes. The pause is doubled after each failure, up to this limit.
 const RETRY_DELAY_MS_MAX: u64 = 30_000;
@@ -33,25 +33,25 @@ pub struct NodeLists {
     archive_owner: ArchiveOwner,
     metrics: SnapshotMetrics,
     leads: bool,
-    /// Nodes may have changed since the last write began.
+    /// Whether nodes may have changed since the last write began.
     has_changes: bool,
     is_writing: bool,
     timer: Option<SpawnHandle>,
     /// When the last write began.
     last_write_at: Option<Instant>,
     /// The nodes in the newest list that was certainly written.
-    saved_nodes: Option<BTreeMap<String, Listed>>,
-    /// Failures since the last success.
+    saved_nodes: Option<BTreeMap<String, ListedNode>>,
+    /// The number of failed writes since the last successful one.
     failures: u32,
 }
 
 /// The result of a write: the nodes that were written, or `None` if this node was no longer the leader.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct WriteFinished(Result<Option<BTreeMap<String, Listed>>, NotOwner>);
+struct WriteFinished(Result<Option<BTreeMap<String, ListedNode>>, OwnershipError>);
 
 impl NodeLists {
-    /// An idle actor.
+    /// Creates the actor. It is idle until this node becomes the leader.
     pub fn new(archive_owner: ArchiveOwner, metrics: SnapshotMetrics) -> Self {
         Self {
             archive_owner,
@@ -66,7 +66,7 @@ impl NodeLists {
         }
     }
 
-    /// Writes the list now, or when the pause is over.
+    /// If a write is needed, starts it now, or when the pause since the last write is over.
     fn schedule_write(&mut self, ctx: &mut Context<Self>) {
         if !self.leads || !self.has_changes || self.is_writing || self.timer.is_some() {
             return;
@@ -75,7 +75,7 @@ impl NodeLists {
             .last_write_at
             .map(|last_write_at| self.write_delay().saturating_sub(last_write_at.elapsed()));
         match wait.filter(|wait| !wait.is_zero()) {
-            None => self.write(ctx),
+            None => self.start_write(ctx),
             Some(wait) => {
                 self.timer = Some(ctx.run_later(wait, |node_lists, ctx| {
                     node_lists.timer = None;
@@ -93,24 +93,27 @@ impl NodeLists {
         Duration::from_millis(millis)
     }
 
-    fn write(&mut self, ctx: &mut Context<Self>) {
+    fn start_write(&mut self, ctx: &mut Context<Self>) {
         self.is_writing = true;
         self.has_changes = false;
         self.last_write_at = Some(Instant::now());
         let (archive_owner, saved_nodes) = (self.archive_owner.clone(), self.saved_nodes.clone());
         let me = ctx.address();
-        let writing =
-            async move { me.do_send(WriteFinished(write(&archive_owner, saved_nodes).await)) };
+        let writing = async move {
+            me.do_send(WriteFinished(
+                write_if_changed(&archive_owner, saved_nodes).await,
+            ))
+        };
         ctx.spawn(writing.into_actor(self));
     }
 }
 
 /// Writes the list, unless the archive already has the same one.
-async fn write(
+async fn write_if_changed(
     archive_owner: &ArchiveOwner,
-    saved_nodes: Option<BTreeMap<String, Listed>>,
-) -> Result<Option<BTreeMap<String, Listed>>, NotOwner> {
-    // No answer means that the node is stopping.
+    saved_nodes: Option<BTreeMap<String, ListedNode>>,
+) -> Result<Option<BTreeMap<String, ListedNode>>, OwnershipError> {
+    // The Raft peer returns no snapshot if this node is no longer the leader, and no answer if the node is stopping.
     let Ok(Some(leader_snapshot)) = archive_owner.peer.send(TakeSnapshot).await else {
         return Ok(None);
     };
@@ -142,13 +145,13 @@ async fn write(
 fn has_registration_change(events: &[Event]) -> bool {
     let registration = |record: &Option<Record>| {
         let node: Node = serde_json::from_slice(&record.as_ref()?.value).ok()?;
-        let (id, contact) = registered(&node)?;
+        let (id, contact) = read_registration(&node)?;
         Some((id, contact.address))
     };
-    let mut nodes = events
+    let mut node_events = events
         .iter()
         .filter(|event| event.key.starts_with("nodes/"));
-    nodes.any(|event| registration(&event.previous) != registration(&event.current))
+    node_events.any(|event| registration(&event.previous) != registration(&event.current))
 }
 
 impl Actor for NodeLists {

@@ -1,8 +1,8 @@
 //! [`ArchiveOwner`] checks that the archive belongs to this node's cluster, and claims epochs there.
 //!
-//! An epoch is one life of a cluster, and a claim is an object in the archive that reserves an epoch. A leader claims
-//! its cluster's epoch before it saves any data. If another cluster is later given the same archive, that cluster sees
-//! that the archive is in use.
+//! An epoch is one generation of a cluster, and a claim is an object in the archive that reserves an epoch. A leader
+//! claims its cluster's epoch before it saves any data. If another cluster is later given the same archive, that
+//! cluster sees that the archive is in use.
 //!
 //! `archive/claim.rs` decides what claims mean. This file does the I/O: it queries the seed addresses in a claim and
 //! the node that made the claim.
@@ -30,7 +30,7 @@ const REPORT_TIMEOUT_MS: u64 = 2_000;
 
 /// Why this node may not save to the archive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotOwner {
+pub enum OwnershipError {
     /// The archive did not answer.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
@@ -39,7 +39,7 @@ pub enum NotOwner {
     ClaimRefused(#[from] ClaimRefused),
 }
 
-/// The archive, with what a node needs to claim epochs there. Cheap to clone.
+/// The archive, together with everything that a node needs to claim epochs in it. Cheap to clone.
 #[derive(Clone)]
 pub struct ArchiveOwner {
     /// The archive.
@@ -52,43 +52,46 @@ pub struct ArchiveOwner {
     pub id: PeerId,
     /// This node's addresses.
     pub contact: Contact,
-    /// Peer addresses that the operator gave.
+    /// The peer addresses that the operator configured for finding the cluster.
     pub seeds: Vec<String>,
-    /// Timestamps for claims.
+    /// Provides the timestamps of claims.
     pub clock: Rc<dyn Clock>,
 }
 
 impl ArchiveOwner {
     /// Makes sure that the archive belongs to this cluster, and that the cluster's present epoch is claimed.
-    pub async fn ensure_ownership(&self, cluster: ClusterId) -> Result<(), NotOwner> {
+    pub async fn ensure_ownership(&self, cluster: ClusterId) -> Result<(), OwnershipError> {
         let claims = self.archive.claims().await?;
         for epoch in claims.after(cluster.epoch) {
             let claim = self.archive.claim_of(epoch).await?;
             ensure_same_cluster(&claim, cluster)?;
-            if !self.never_begun(&claim).await? {
-                // Another cluster was restored or recovered from this archive. It does not know this cluster's newer
-                // state, so this cluster must not save that state here.
+            if !self.epoch_never_began(&claim).await? {
+                // A later epoch was started by a restore or a recovery. That epoch does not know this epoch's newer
+                // state, so this node must not save the state here.
                 return Err(claim.superseded_error().into());
             }
             self.archive.make_void(&claim).await?;
             let (epoch, node) = (claim.epoch, &claim.node);
             tracing::warn!(epoch, node, "made a claim void: its epoch never began");
         }
-        let earlier = claims.valid.iter().rev();
-        let mut earlier = earlier.filter(|epoch| **epoch <= cluster.epoch);
-        if let Some(epoch) = earlier.next() {
+        let newest_first = claims.valid.iter().rev();
+        let mut epochs_up_to_own = newest_first.filter(|epoch| **epoch <= cluster.epoch);
+        if let Some(epoch) = epochs_up_to_own.next() {
             ensure_same_cluster(&self.archive.claim_of(*epoch).await?, cluster)?;
             if *epoch == cluster.epoch {
                 return Ok(());
             }
         }
-        let winner = self.archive.claim(&self.keeping_claim(cluster)).await?;
+        let winner = self
+            .archive
+            .claim(&self.claim_for_running_epoch(cluster))
+            .await?;
         Ok(ensure_same_cluster(&winner, cluster)?)
     }
 
     /// The epoch that a planned recovery may claim. This is `plan.epoch`, or a later epoch if failed attempts have left
-    /// claims. If the archive belongs to another cluster, the claims are ignored, because this cluster is never
-    /// restored from that archive.
+    /// their claims behind. If the archive belongs to another cluster, the claims are ignored, because this cluster is
+    /// never restored from that archive.
     pub async fn next_recovery_epoch(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
         let unavailable_error =
             |error: ArchiveError| Status::unavailable(format!("no recovery was started: {error}"));
@@ -104,7 +107,10 @@ impl ArchiveOwner {
                 return Ok(plan.epoch);
             }
             let is_void = claim.is_aborted_recovery(&survivors)
-                || self.never_begun(&claim).await.map_err(unavailable_error)?;
+                || self
+                    .epoch_never_began(&claim)
+                    .await
+                    .map_err(unavailable_error)?;
             if !is_void {
                 return Err(Status::new(
                     409,
@@ -119,7 +125,7 @@ impl ArchiveOwner {
 
     /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
     /// never restored from that archive.
-    pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), NotOwner> {
+    pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), OwnershipError> {
         if let Some(latest) = self.archive.claims().await?.latest {
             let latest = self.archive.claim_of(latest).await?;
             if let Err(error) = ensure_same_cluster(&latest, new_claim.cluster()) {
@@ -137,18 +143,19 @@ impl ArchiveOwner {
 
     /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that made
     /// the claim.
-    pub async fn never_begun(&self, claim: &Claim) -> Result<bool, ArchiveError> {
-        // Ask the nodes first, then the archive: in the other order an epoch that begins in between would be missed.
+    pub async fn epoch_never_began(&self, claim: &Claim) -> Result<bool, ArchiveError> {
+        // Ask the nodes first, and then the archive. In the opposite order, an epoch that begins between the two
+        // queries would be missed.
         let reports = self.collect_reports(claim).await;
         let has_archived_data = self.archive.has_data_since(claim.epoch).await?;
-        Ok(claim.never_begun(&reports, has_archived_data))
+        Ok(claim.epoch_never_began(&reports, has_archived_data))
     }
 
     async fn collect_reports(&self, claim: &Claim) -> BTreeMap<String, RecoveryReport> {
         let own_address = &self.contact.address;
         let mut reports = BTreeMap::new();
         let mut addresses = claim.addresses();
-        // No answer means that the node is stopping.
+        // This node builds its own report without a request. Its Raft peer fails to answer only while it is stopping.
         if addresses.remove(own_address)
             && let Ok(summary) = self.peer.send(GetRaftSummary).await
         {
@@ -181,7 +188,7 @@ impl ArchiveOwner {
     }
 
     /// The claim for an epoch that is already running.
-    fn keeping_claim(&self, cluster: ClusterId) -> Claim {
+    fn claim_for_running_epoch(&self, cluster: ClusterId) -> Claim {
         Claim {
             cluster: cluster.id,
             epoch: cluster.epoch,

@@ -7,20 +7,20 @@ use jiff::Timestamp;
 use rand::RngCore;
 use serde_json::json;
 
-use super::super::epoch::record::Kind;
+use super::super::epoch::record::RecordKind;
 use super::super::protocol::messages::RestoreRecord;
 use super::{Claim, FoundSnapshot};
 use crate::resource::request::time;
 use crate::store::{Operation, View};
 
-const RESTORE: Kind = Kind("restore");
+const RESTORE: RecordKind = RecordKind("restore");
 
 const MILLIS_PER_SECOND: i64 = 1_000;
 
-/// Builds the record. `found` is the restored snapshot, if there was one, and `url` is the object store's URL.
+/// Builds the record. `snapshot` is the restored snapshot, if there was one, and `url` is the object store's URL.
 pub(crate) fn describe(
     claim: &Claim,
-    found: Option<&FoundSnapshot>,
+    snapshot: Option<&FoundSnapshot>,
     url: &str,
     now: Timestamp,
 ) -> RestoreRecord {
@@ -38,19 +38,21 @@ pub(crate) fn describe(
         skipped: Vec::new(),
         may_be_lost: format!("everything: there was no snapshot in {url}"),
     };
-    let Some(found) = found else { return record };
-    let header = &found.header;
+    let Some(snapshot) = snapshot else {
+        return record;
+    };
+    let header = &snapshot.header;
     // The clock of the leader that took the snapshot may have been ahead of this node's clock.
     let age_ms = now.as_millisecond().saturating_sub(header.time_ms).max(0);
     let taken_at = Timestamp::from_millisecond(header.time_ms).unwrap_or_default();
-    record.source = format!("{url}/{}", found.name);
+    record.source = format!("{url}/{}", snapshot.name);
     record.snapshot_time = time::text(taken_at);
     record.age_seconds = (age_ms / MILLIS_PER_SECOND).unsigned_abs();
     record.from_epoch = header.epoch;
     record.last_term = header.term;
     record.last_index = header.index;
     record.revision = header.revision;
-    record.skipped.clone_from(&found.skipped);
+    record.skipped.clone_from(&snapshot.skipped);
     record.may_be_lost = format!(
         "every write that was acknowledged after revision {} (entry {} of term {}), which node {} saved in a \
          snapshot at {}; objects deleted since then exist again",
@@ -59,7 +61,7 @@ pub(crate) fn describe(
     record
 }
 
-/// The writes that store the record, at the beginning of the epoch.
+/// Returns the writes that store the record. They are applied when the epoch begins.
 pub(crate) fn operations(record: &RestoreRecord, entropy: &mut dyn RngCore) -> Vec<Operation> {
     let data = json!({
         "time": record.time,

@@ -18,8 +18,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Header;
-use super::ownership::{ArchiveOwner, NotOwner};
-use crate::actors::metrics::registered;
+use super::ownership::{ArchiveOwner, OwnershipError};
+use crate::actors::metrics::register_metric;
 use crate::actors::protocol::messages::{
     Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit,
 };
@@ -32,7 +32,7 @@ use crate::resource::request::time;
 use crate::store::Revision;
 
 /// A new leader takes its first snapshot after this delay. The delay is short, so that a new leader's state is saved
-/// soon. It is not zero, so that frequent changes of leader do not flood the object store.
+/// soon. A delay of zero would flood the object store if the leader changes often.
 const FIRST_SNAPSHOT_DELAY_MS: u64 = 5_000;
 /// The pause after a failed save. It is doubled after each further failure.
 const RETRY_DELAY_MS: u64 = 1_000;
@@ -44,21 +44,22 @@ const EVENT_NAMESPACE: &str = "kube-system";
 /// Metrics of the archive.
 #[derive(Clone)]
 pub struct SnapshotMetrics {
-    fresh: IntGauge,
+    up_to_date_at: IntGauge,
     bytes: IntGauge,
-    saved: IntCounter,
+    snapshots_saved: IntCounter,
     failures: IntCounter,
     node_list_failures: IntCounter,
-    refused: IntGauge,
+    is_refused: IntGauge,
 }
 
 impl SnapshotMetrics {
     /// Registers the metrics; fails if the registry has them already.
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| registered(registry, IntGauge::new(name, help));
-        let counter = |name: &str, help: &str| registered(registry, IntCounter::new(name, help));
+        let gauge = |name: &str, help: &str| register_metric(registry, IntGauge::new(name, help));
+        let counter =
+            |name: &str, help: &str| register_metric(registry, IntCounter::new(name, help));
         Ok(Self {
-            fresh: gauge(
+            up_to_date_at: gauge(
                 "kagero_snapshot_fresh_timestamp_seconds",
                 "When the archive was last known to hold everything, Unix time; 0 on nodes that do not lead",
             )?,
@@ -66,7 +67,7 @@ impl SnapshotMetrics {
                 "kagero_snapshot_bytes",
                 "Size of the newest snapshot that this node has saved",
             )?,
-            saved: counter(
+            snapshots_saved: counter(
                 "kagero_snapshots_saved_total",
                 "Snapshots that this node has saved",
             )?,
@@ -78,7 +79,7 @@ impl SnapshotMetrics {
                 "kagero_node_list_failures_total",
                 "Node lists that this node could not save beside the snapshots",
             )?,
-            refused: gauge(
+            is_refused: gauge(
                 "kagero_snapshot_refused",
                 "1 on a leader that saves nothing because the archive belongs to another cluster",
             )?,
@@ -91,15 +92,15 @@ impl SnapshotMetrics {
     }
 }
 
-/// What the actor uses.
+/// The parts of the node that [`Snapshots`] uses.
 pub struct Dependencies {
     /// The archive, with everything needed to claim the epoch there.
     pub archive_owner: ArchiveOwner,
     /// Submits Events.
     pub submit: Recipient<Submit>,
-    /// Timestamps for snapshots.
+    /// Provides the timestamps of snapshots.
     pub clock: Rc<dyn Clock>,
-    /// Random names for events.
+    /// Generates the random names of Events.
     pub entropy: Entropy,
     /// The metrics.
     pub metrics: SnapshotMetrics,
@@ -113,22 +114,22 @@ pub struct Dependencies {
 /// if the archive now holds the whole state, and `false` if this node is not the leader. The new save starts even if
 /// another save is in progress.
 #[derive(Message, Clone, Copy, Debug)]
-#[rtype(result = "Result<bool, NotOwner>")]
+#[rtype(result = "Result<bool, OwnershipError>")]
 pub struct SaveNow;
 
 /// The actor. Invariant: while this node leads, either a timer is set or a save is under way, never both.
 pub struct Snapshots {
     deps: Dependencies,
-    /// The term in which this node leads.
+    /// The term in which this node leads. `None` while it does not lead.
     leader_term: Option<u64>,
     timer: Option<SpawnHandle>,
     is_saving: bool,
     /// The newest revision of this epoch that was certainly saved.
-    saved: Option<Revision>,
-    /// Failures since the last success.
+    saved_revision: Option<Revision>,
+    /// The number of failed saves since the last successful one.
     consecutive_failures: u32,
     /// The fingerprint of the secret that encrypted the last snapshot.
-    sealed_with: Option<String>,
+    encryption_fingerprint: Option<String>,
 }
 
 /// How a save ended.
@@ -145,23 +146,23 @@ enum Outcome {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct SaveFinished {
-    began: Instant,
+    started_at: Instant,
     /// When the save began, on the wall clock.
     wall_time: Timestamp,
-    result: Result<Outcome, NotOwner>,
+    result: Result<Outcome, OwnershipError>,
 }
 
 impl Snapshots {
-    /// An idle actor.
+    /// Creates the actor. It is idle until this node becomes the leader.
     pub fn new(deps: Dependencies) -> Self {
         Self {
             deps,
             leader_term: None,
             timer: None,
             is_saving: false,
-            saved: None,
+            saved_revision: None,
             consecutive_failures: 0,
-            sealed_with: None,
+            encryption_fingerprint: None,
         }
     }
 
@@ -171,18 +172,19 @@ impl Snapshots {
         }
         self.timer = Some(ctx.run_later(delay, |snapshots, ctx| {
             snapshots.timer = None;
-            snapshots.save(ctx);
+            snapshots.start_save(ctx);
         }));
     }
 
-    fn save(&mut self, ctx: &mut Context<Self>) {
+    fn start_save(&mut self, ctx: &mut Context<Self>) {
         if self.is_saving || self.leader_term.is_none() {
             return;
         }
         self.is_saving = true;
-        let sealed_with = self.deps.archive_owner.archive.sealed_with();
-        let old_fingerprint = std::mem::replace(&mut self.sealed_with, sealed_with);
-        if old_fingerprint.is_some() && old_fingerprint != self.sealed_with {
+        let encryption_fingerprint = self.deps.archive_owner.archive.encryption_fingerprint();
+        let old_fingerprint =
+            std::mem::replace(&mut self.encryption_fingerprint, encryption_fingerprint);
+        if old_fingerprint.is_some() && old_fingerprint != self.encryption_fingerprint {
             // Writing this Event changes the state, so another snapshot will be saved. That snapshot is encrypted with
             // the new secret.
             let message =
@@ -191,27 +193,27 @@ impl Snapshots {
         }
         let job = self.save_job();
         let me = ctx.address();
-        let (began, wall_time) = (Instant::now(), job.wall_time);
-        let job = async move {
+        let (started_at, wall_time) = (Instant::now(), job.wall_time);
+        let saving = async move {
             let result = job.save().await;
             me.do_send(SaveFinished {
-                began,
+                started_at,
                 wall_time,
                 result,
             });
         };
-        ctx.spawn(job.into_actor(self));
+        ctx.spawn(saving.into_actor(self));
     }
 
     fn save_job(&self) -> SaveJob {
         SaveJob {
             archive_owner: self.deps.archive_owner.clone(),
             wall_time: self.deps.clock.wall(),
-            saved: self.saved,
+            saved_revision: self.saved_revision,
         }
     }
 
-    /// Publishes a changed status.
+    /// Applies `change` to the current status, and publishes the result.
     fn publish_status(&self, change: impl FnOnce(&mut SnapshotStatus)) {
         let mut status = self.deps.status_sender.borrow().clone().unwrap_or_default();
         self.deps
@@ -248,10 +250,10 @@ impl Snapshots {
         self.deps.submit.do_send(Submit(vec![event]));
     }
 
-    fn on_failure(&mut self, error: &NotOwner) {
+    fn on_failure(&mut self, error: &OwnershipError) {
         self.deps.metrics.failures.inc();
-        let refused = matches!(error, NotOwner::ClaimRefused(_));
-        self.deps.metrics.refused.set(i64::from(refused));
+        let is_refused = matches!(error, OwnershipError::ClaimRefused(_));
+        self.deps.metrics.is_refused.set(i64::from(is_refused));
         self.publish_status(|status| status.problem = error.to_string());
         self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         tracing::warn!(%error, times = self.consecutive_failures, "saving a snapshot failed");
@@ -261,8 +263,8 @@ impl Snapshots {
     }
 
     fn on_success(&mut self, outcome: &Outcome, wall_time: Timestamp) {
-        self.deps.metrics.fresh.set(wall_time.as_second());
-        self.deps.metrics.refused.set(0);
+        self.deps.metrics.up_to_date_at.set(wall_time.as_second());
+        self.deps.metrics.is_refused.set(0);
         self.publish_status(|status| {
             status.problem.clear();
             status.time = time::text(wall_time);
@@ -272,9 +274,9 @@ impl Snapshots {
         });
         let metrics = &self.deps.metrics;
         if let Outcome::Saved { revision, bytes } = outcome {
-            metrics.saved.inc();
+            metrics.snapshots_saved.inc();
             metrics.bytes.set(*bytes as i64);
-            self.saved = Some(*revision);
+            self.saved_revision = Some(*revision);
             tracing::debug!(revision, bytes, "saved a snapshot");
         }
         if std::mem::take(&mut self.consecutive_failures) > 0 {
@@ -287,12 +289,13 @@ impl Snapshots {
 struct SaveJob {
     archive_owner: ArchiveOwner,
     wall_time: Timestamp,
-    saved: Option<Revision>,
+    saved_revision: Option<Revision>,
 }
 
 impl SaveJob {
-    async fn save(self) -> Result<Outcome, NotOwner> {
-        // No answer means that the node is stopping.
+    async fn save(self) -> Result<Outcome, OwnershipError> {
+        // The Raft peer returns no snapshot if this node is no longer the leader, and no answer if the node is
+        // stopping.
         let Ok(Some(leader_snapshot)) = self.archive_owner.peer.send(TakeSnapshot).await else {
             return Ok(Outcome::NotLeader);
         };
@@ -304,7 +307,7 @@ impl SaveJob {
             ..
         } = leader_snapshot;
         let revision = snapshot.view().revision();
-        if self.saved == Some(revision) {
+        if self.saved_revision == Some(revision) {
             return Ok(Outcome::Unchanged);
         }
         self.archive_owner.ensure_ownership(cluster).await?;
@@ -346,11 +349,11 @@ impl Handler<BecameLeader> for Snapshots {
 
     fn handle(&mut self, BecameLeader { term, .. }: BecameLeader, ctx: &mut Self::Context) {
         self.leader_term = Some(term);
-        self.saved = None;
+        self.saved_revision = None;
         self.publish_status(|_| {});
         if !self.is_saving {
-            let first = Duration::from_millis(FIRST_SNAPSHOT_DELAY_MS);
-            self.set_timer(first.min(self.deps.interval), ctx);
+            let first_delay = Duration::from_millis(FIRST_SNAPSHOT_DELAY_MS);
+            self.set_timer(first_delay.min(self.deps.interval), ctx);
         }
     }
 }
@@ -368,8 +371,8 @@ impl Handler<LostLeadership> for Snapshots {
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.leader_term = None;
         self.consecutive_failures = 0;
-        self.deps.metrics.fresh.set(0);
-        self.deps.metrics.refused.set(0);
+        self.deps.metrics.up_to_date_at.set(0);
+        self.deps.metrics.is_refused.set(0);
         self.deps.status_sender.send_replace(None);
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
@@ -378,7 +381,7 @@ impl Handler<LostLeadership> for Snapshots {
 }
 
 impl Handler<SaveNow> for Snapshots {
-    type Result = ResponseFuture<Result<bool, NotOwner>>;
+    type Result = ResponseFuture<Result<bool, OwnershipError>>;
 
     fn handle(&mut self, _: SaveNow, _: &mut Self::Context) -> Self::Result {
         let job = self.save_job();
@@ -398,7 +401,7 @@ impl Handler<SaveFinished> for Snapshots {
             return;
         }
         let SaveFinished {
-            began,
+            started_at,
             wall_time,
             result,
         } = finished;
@@ -410,7 +413,7 @@ impl Handler<SaveFinished> for Snapshots {
             Ok(Outcome::NotLeader) => self.deps.interval,
             Ok(outcome) => {
                 self.on_success(&outcome, wall_time);
-                self.deps.interval.saturating_sub(began.elapsed())
+                self.deps.interval.saturating_sub(started_at.elapsed())
             }
         };
         self.set_timer(wait, ctx);

@@ -5,8 +5,8 @@ use crate::actors::testing::objects::MemoryObjectStore;
 use crate::raft::PeerId;
 use crate::store::Operation;
 
-fn name(epoch: u64, index: u64) -> Name {
-    Name {
+fn snapshot_name(epoch: u64, index: u64) -> SnapshotName {
+    SnapshotName {
         epoch,
         index,
         term: 1,
@@ -32,14 +32,14 @@ fn header(epoch: u64, index: u64) -> Header {
     }
 }
 
-/// Saves a state with this many keys.
-async fn save(archive: &Archive, epoch: u64, index: u64, keys: usize) -> String {
+/// Saves a snapshot of a state with `key_count` keys, and returns the snapshot's path.
+async fn save(archive: &Archive, epoch: u64, index: u64, key_count: usize) -> String {
     let mut store = Store::new();
     let put = |key: usize| Operation::Put {
         key: key.to_string(),
         value: Bytes::from_static(b"{}"),
     };
-    let revision = store.begin_epoch(epoch, &(0..keys).map(put).collect::<Vec<_>>());
+    let revision = store.begin_epoch(epoch, &(0..key_count).map(put).collect::<Vec<_>>());
     let header = Header {
         revision,
         ..header(epoch, index)
@@ -49,6 +49,7 @@ async fn save(archive: &Archive, epoch: u64, index: u64, keys: usize) -> String 
     header.name().path()
 }
 
+/// A claim of epoch 3 of cluster 7, made by the process with this id.
 fn claim(claimant: u64) -> Claim {
     Claim {
         cluster: 7,
@@ -65,9 +66,9 @@ fn claim(claimant: u64) -> Claim {
 
 #[test]
 fn the_last_two_epochs_keep_three_snapshots_and_the_two_before_keep_one() {
-    let names: Vec<Name> = [1, 2, 3, 4, 5, 6]
+    let names: Vec<SnapshotName> = [1, 2, 3, 4, 5, 6]
         .into_iter()
-        .flat_map(|epoch| (1..=5).map(move |index| name(epoch, index)))
+        .flat_map(|epoch| (1..=5).map(move |index| snapshot_name(epoch, index)))
         .collect();
     let obsolete = obsolete_snapshots(&names);
     let kept: Vec<_> = names
@@ -102,20 +103,25 @@ async fn an_epoch_is_claimed_once() {
     assert_eq!(valid, [0, 3], "epoch 0 should be claimed too");
 
     // Another cluster has not seen the first claim, and begins with a later epoch. It loses the claim of epoch 0.
-    let other = Claim {
+    let other_cluster_claim = Claim {
         cluster: 8,
         epoch: 9,
         ..claim(2)
     };
     bucket.objects.borrow_mut().clear();
     archive.claim(&claim(1)).await.unwrap();
-    let first = Claim {
+    let first_claim = Claim {
         epoch: 0,
         ..claim(1)
     };
     assert_eq!(
-        archive.create_claim(&Claim { epoch: 0, ..other }).await,
-        Ok(first)
+        archive
+            .create_claim(&Claim {
+                epoch: 0,
+                ..other_cluster_claim
+            })
+            .await,
+        Ok(first_claim)
     );
 
     archive.make_void(&claim(1)).await.unwrap();
@@ -123,7 +129,7 @@ async fn an_epoch_is_claimed_once() {
     assert_eq!((claims.latest, claims.valid), (Some(3), vec![0]));
 }
 
-/// The store creates the object, but the answer is lost.
+/// The object store creates the claim's object, but its response is lost.
 #[tokio::test]
 async fn a_claim_whose_answer_was_lost_is_read_back() {
     let (bucket, archive) = archive();
@@ -171,6 +177,7 @@ async fn pruning_removes_no_snapshots_of_other_clusters() {
         "the previous epoch should keep three snapshots"
     );
     assert_eq!(archive.prune(cluster_at(2)).await, Ok(0));
+    // Three snapshots each of epochs 1 and 2, and the other cluster's snapshot.
     assert_eq!(bucket.names("snapshots/").len(), 3 + 3 + 1);
     for epoch in 3..=5 {
         save(&archive, epoch, 6, 1).await;
@@ -180,6 +187,7 @@ async fn pruning_removes_no_snapshots_of_other_clusters() {
         Ok(3 + 2),
         "epoch 1 should keep no snapshot, and epoch 2 should keep one"
     );
+    // One snapshot of epoch 2, those of epochs 3 to 5, and the other cluster's snapshot.
     assert_eq!(bucket.names("snapshots/").len(), 1 + 3 + 1);
 }
 
@@ -188,11 +196,11 @@ async fn reading_a_snapshot_fails_if_the_archive_holds_several_clusters() {
     let (_, archive) = archive();
     save(&archive, 1, 1, 1).await;
     assert!(archive.newest_snapshot(Some(7)).await.is_ok());
-    let refused = archive.newest_snapshot(Some(8)).await.unwrap_err();
+    let error = archive.newest_snapshot(Some(8)).await.unwrap_err();
     let clusters = ["0000000000000007", "0000000000000008"].map(str::to_owned);
     let clusters = clusters.to_vec();
     let store = "test://bucket".to_owned();
-    assert_eq!(refused, ArchiveError::SeveralClusters { store, clusters });
+    assert_eq!(error, ArchiveError::SeveralClusters { store, clusters });
 }
 
 #[tokio::test]
@@ -206,7 +214,7 @@ async fn only_the_newest_node_list_is_kept() {
         node: "n1".into(),
         nodes: [(
             format!("{index}"),
-            Listed {
+            ListedNode {
                 name: "n1".into(),
                 address: "a:1".into(),
                 machine_id: "m".into(),
@@ -265,12 +273,12 @@ async fn the_newest_undamaged_snapshot_is_found() {
     );
 
     bucket.damage(&oldest);
-    let refused = archive.newest_snapshot(None).await.unwrap_err().to_string();
+    let error = archive.newest_snapshot(None).await.unwrap_err().to_string();
     assert!(
-        refused.contains("none of the snapshots in test://bucket"),
-        "{refused}"
+        error.contains("none of the snapshots in test://bucket"),
+        "{error}"
     );
     bucket.broken.set(true);
-    let refused = archive.newest_snapshot(None).await.unwrap_err().to_string();
-    assert!(refused.contains("out of order"), "{refused}");
+    let error = archive.newest_snapshot(None).await.unwrap_err().to_string();
+    assert!(error.contains("out of order"), "{error}");
 }

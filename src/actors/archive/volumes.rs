@@ -18,10 +18,10 @@ use crate::store::View;
 /// are needed.
 const MIN_RETENTION_SECONDS: u64 = 600;
 /// How long the saved volume of a deleted claim is kept, in case the deletion was a mistake.
-const DELETED_RETENTION_SECONDS: u64 = 24 * 3_600;
+const DELETED_CLAIM_RETENTION_SECONDS: u64 = 24 * 3_600;
 /// How long a saved volume is kept if the state does not show that its move was completed. After the loss of all
 /// machines, the restored snapshot may be older than the move. Then the saved volume is the only copy of the data.
-const UNKNOWN_RETENTION_SECONDS: u64 = 30 * 24 * 3_600;
+const UNCONFIRMED_MOVE_RETENTION_SECONDS: u64 = 30 * 24 * 3_600;
 
 /// The volume moves that the cluster's state records.
 #[derive(Default)]
@@ -34,28 +34,28 @@ struct VolumeMoves {
 }
 
 impl VolumeMoves {
-    /// `None` if a claim or a volume cannot be read.
+    /// Reads the moves from the annotations of claims and volumes. Returns `None` if one of these cannot be parsed.
     fn of(view: &View) -> Option<Self> {
         let mut moves = Self::default();
         for (_, record) in view.range("persistentvolumeclaims/") {
             let claim: PersistentVolumeClaim = serde_json::from_slice(&record.value).ok()?;
             let uid = claim.metadata.uid.clone().unwrap_or_default();
-            let restored = parse_move_id(&claim.metadata, RESTORE);
+            let incoming_move_id = parse_move_id(&claim.metadata, RESTORE);
             moves
                 .in_progress
-                .extend(restored.map(|move_id| (uid.clone(), move_id)));
+                .extend(incoming_move_id.map(|move_id| (uid.clone(), move_id)));
             moves.claims.insert(uid, None);
         }
         for (_, record) in view.range("persistentvolumes/") {
             let volume: PersistentVolume = serde_json::from_slice(&record.value).ok()?;
-            let owner = volume.spec.and_then(|spec| spec.claim_ref);
-            let Some(uid) = owner.and_then(|owner| owner.uid) else {
+            let claim_ref = volume.spec.and_then(|spec| spec.claim_ref);
+            let Some(uid) = claim_ref.and_then(|claim_ref| claim_ref.uid) else {
                 continue;
             };
-            let leaving = parse_move_id(&volume.metadata, LEAVING);
+            let outgoing_move_id = parse_move_id(&volume.metadata, LEAVING);
             moves
                 .in_progress
-                .extend(leaving.map(|move_id| (uid.clone(), move_id)));
+                .extend(outgoing_move_id.map(|move_id| (uid.clone(), move_id)));
             if let Some(last_move_id) = moves.claims.get_mut(&uid) {
                 *last_move_id = parse_move_id(&volume.metadata, RESTORE);
             }
@@ -63,34 +63,35 @@ impl VolumeMoves {
         Some(moves)
     }
 
-    /// Whether the volume that was saved for this claim and move is no longer needed. `age` is the time since the move
-    /// began, in seconds.
-    fn is_obsolete(&self, claim: &str, move_id: u64, age: u64) -> bool {
+    /// Whether the volume that was saved for this claim and move is no longer needed. `age_seconds` is the time since
+    /// the move began, in seconds.
+    fn is_obsolete(&self, claim: &str, move_id: u64, age_seconds: u64) -> bool {
         let retention = match self.claims.get(claim) {
-            None => DELETED_RETENTION_SECONDS,
+            None => DELETED_CLAIM_RETENTION_SECONDS,
             Some(Some(last_move_id)) if *last_move_id >= move_id => MIN_RETENTION_SECONDS,
-            Some(_) => UNKNOWN_RETENTION_SECONDS,
+            Some(_) => UNCONFIRMED_MOVE_RETENTION_SECONDS,
         };
-        age > retention && !self.in_progress.contains(&(claim.to_owned(), move_id))
+        age_seconds > retention && !self.in_progress.contains(&(claim.to_owned(), move_id))
     }
 }
 
 impl Archive {
-    /// Removes the volumes that no claim needs any more. Returns how many.
+    /// Removes the saved volumes that no claim needs any more, and returns their number.
     pub async fn prune_volumes(&self, view: &View, now: Timestamp) -> Result<usize, ArchiveError> {
         let Some(folder) = saved_volumes_folder(view) else {
             return Ok(0);
         };
-        let mut obsolete = self.list(&folder).await?;
-        if obsolete.is_empty() {
+        let mut paths = self.list(&folder).await?;
+        if paths.is_empty() {
             return Ok(0);
         }
         let Some(moves) = VolumeMoves::of(view) else {
             return Ok(0);
         };
         let now = u64::try_from(now.as_second()).unwrap_or_default();
-        obsolete.retain(|name| {
-            let parts = name.strip_prefix(&folder);
+        // Keep only the obsolete paths. A path is `<folder><claim UID>/<move id>`, and a move id is a time.
+        paths.retain(|path| {
+            let parts = path.strip_prefix(&folder);
             let parts = parts.and_then(|parts| parts.split_once('/'));
             parts.is_some_and(|(claim, move_id)| {
                 let move_id = move_id.parse::<u64>();
@@ -99,10 +100,10 @@ impl Archive {
                 })
             })
         });
-        for name in &obsolete {
-            self.delete(name).await?;
+        for path in &paths {
+            self.delete(path).await?;
         }
-        Ok(obsolete.len())
+        Ok(paths.len())
     }
 }
 
@@ -119,6 +120,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn saved_volumes_are_removed_unless_a_claim_still_needs_them() {
         let bucket = MemoryObjectStore::default();
+        // The parts of a name are the cluster (the UID of `kube-system`), the claim's UID and the move id.
         let names = [
             "volumes/ours/u1/100",
             "volumes/ours/gone/100",
@@ -134,10 +136,10 @@ mod tests {
         }
         let mut state = Store::new();
         let claim = json!({"metadata": {"uid": "u1", "annotations": {RESTORE: "200"}}, "spec": {}});
-        let other = json!({"metadata": {"uid": "u2"}, "spec": {}});
+        let other_claim = json!({"metadata": {"uid": "u2"}, "spec": {}});
         let volume = |claim: &str, annotations: Value| {
-            let owner = json!({"uid": claim, "name": "c", "namespace": "default"});
-            json!({"metadata": {"annotations": annotations}, "spec": {"claimRef": owner}})
+            let claim_ref = json!({"uid": claim, "name": "c", "namespace": "default"});
+            json!({"metadata": {"annotations": annotations}, "spec": {"claimRef": claim_ref}})
         };
         for (key, object) in [
             (
@@ -145,7 +147,7 @@ mod tests {
                 json!({"metadata": {"uid": "ours"}}),
             ),
             ("persistentvolumeclaims/default/c", claim),
-            ("persistentvolumeclaims/default/d", other),
+            ("persistentvolumeclaims/default/d", other_claim),
             (
                 "persistentvolumes//v",
                 volume("u1", json!({RESTORE: "100"})),
@@ -164,7 +166,7 @@ mod tests {
         // After a month, a saved volume is removed even if the state does not know its move.
         let now = Timestamp::from_second(3_000_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 3);
-        let rest = [names[3], names[4], names[6]];
-        assert_eq!(bucket.names("volumes/"), rest);
+        let remaining = [names[3], names[4], names[6]];
+        assert_eq!(bucket.names("volumes/"), remaining);
     }
 }

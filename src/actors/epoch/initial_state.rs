@@ -2,9 +2,8 @@
 //! begins a new epoch.) A later leader uses this record to decide what to do with the pods that a returning node
 //! reports.
 //!
-//! This file does no I/O. A node may report a pod that the store does not have. There are two possible reasons. The pod
-//! was lost in the recovery; then its containers must keep running. Or the pod was deleted; then it must not be created
-//! again.
+//! This file does no I/O. A node may report a pod that the store does not have. If the pod was lost in the recovery,
+//! its containers must keep running. If the pod was deleted, it must not be created again.
 //!
 //! To tell the cases apart, the leader looks at the revision at which the node last received the pod. If the initial
 //! state includes that revision, the store knew the pod, so the pod must have been deleted. There is no list of deleted
@@ -20,7 +19,7 @@ use crate::store::{Event, Operation, Record, Revision, View};
 
 /// A key prefix, which is followed by a node's name. The value lists the UIDs of the pods that were bound to that node
 /// when an epoch began. The key with an empty node name lists the unbound pods. These values are not API objects.
-const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
+const INITIAL_PODS_PREFIX: &str = "kagero-known-pods/";
 
 /// A key prefix, which is followed by the number of an epoch. The value is the last revision of the previous epoch that
 /// the initial state certainly contains. The value is written at the epoch's first revision and never changed. It is
@@ -29,7 +28,7 @@ const EPOCH_START_PREFIX: &str = "kagero-generation-began/";
 
 /// How an epoch ended, and what the next one begins with.
 pub(crate) struct EndedEpoch<'a> {
-    /// The new epoch.
+    /// The number of the new epoch, which follows the ended one.
     pub(crate) epoch: u64,
     /// The last revision that was certainly committed.
     pub(crate) committed: Revision,
@@ -43,11 +42,15 @@ pub(crate) struct EndedEpoch<'a> {
 /// Returns the writes that record which pods the new epoch's initial state contains. The pods that earlier epochs
 /// recorded stay in the lists.
 pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
-    let mut known: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (node, uids) in known_pods(ended.state) {
-        known.entry(node).or_default().extend(uids_of(&uids));
+    let mut uids_by_node: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (node, uids) in encoded_uids_by_node(ended.state) {
+        uids_by_node
+            .entry(node)
+            .or_default()
+            .extend(decode_uids(&uids));
     }
     let stored = ended.state.range("pods/");
+    // A pod that the tail deletes is recorded too, so that it counts as deleted and not as lost.
     let deleted = ended.tail.iter().filter(|event| event.current.is_none());
     let deleted = deleted.filter_map(|event| Some((&*event.key, event.previous.as_ref()?)));
     let deleted = deleted.filter(|(key, _)| key.starts_with("pods/"));
@@ -55,13 +58,13 @@ pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
         match serde_json::from_slice::<PodBinding>(&record.value) {
             Ok(PodBinding { metadata, spec }) => {
                 let node = spec.node_name.unwrap_or_default();
-                known.entry(node).or_default().insert(metadata.uid);
+                uids_by_node.entry(node).or_default().insert(metadata.uid);
             }
             Err(error) => tracing::error!(key, %error, "a stored pod cannot be read"),
         }
     }
     let put = |(node, uids): (String, BTreeSet<String>)| Operation::Put {
-        key: format!("{KNOWN_PODS_PREFIX}{node}"),
+        key: format!("{INITIAL_PODS_PREFIX}{node}"),
         value: serde_json::to_vec(&uids)
             .expect("a set of strings can always be serialised")
             .into(),
@@ -70,13 +73,17 @@ pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
         key: format!("{EPOCH_START_PREFIX}{}", ended.epoch),
         value: ended.committed.to_string().into(),
     };
-    known.into_iter().map(put).chain([epoch_start]).collect()
+    uids_by_node
+        .into_iter()
+        .map(put)
+        .chain([epoch_start])
+        .collect()
 }
 
 /// What all epochs so far recorded about their initial states.
 #[derive(Clone, Default)]
 pub(crate) struct InitialState {
-    /// Pod UIDs by node, encoded.
+    /// For each node, the UIDs of its pods as a JSON array.
     pods: BTreeMap<String, Bytes>,
     /// Ranges of revisions in which a recovery may have lost changes; both ends are exclusive.
     lost_ranges: Vec<(Revision, Revision)>,
@@ -84,7 +91,7 @@ pub(crate) struct InitialState {
 
 /// The part of [`InitialState`] that concerns one node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownPods {
+pub(crate) struct InitialPods {
     uids: BTreeSet<String>,
     lost_ranges: Vec<(Revision, Revision)>,
 }
@@ -103,19 +110,19 @@ impl InitialState {
             Some((committed?, record.mod_revision))
         });
         Self {
-            pods: known_pods(view),
+            pods: encoded_uids_by_node(view),
             lost_ranges: ranges.collect(),
         }
     }
 
-    /// The records for a node's pods. They include the pods that were unbound, because such a pod may have been bound
-    /// to this node later.
-    pub(crate) fn of_node(&self, node: &str) -> KnownPods {
+    /// Returns the pods that were recorded for a node. The result includes the pods that were unbound, because such a
+    /// pod may have been bound to this node later.
+    pub(crate) fn of_node(&self, node: &str) -> InitialPods {
         let lists = [node, ""]
             .into_iter()
             .filter_map(|node_name| self.pods.get(node_name));
-        KnownPods {
-            uids: lists.flat_map(uids_of).collect(),
+        InitialPods {
+            uids: lists.flat_map(decode_uids).collect(),
             lost_ranges: self.lost_ranges.clone(),
         }
     }
@@ -123,17 +130,17 @@ impl InitialState {
     /// The UIDs of the pods that were unbound. Some of these pods may be running, because the recovery lost their
     /// binding.
     pub(crate) fn unbound(&self) -> BTreeSet<String> {
-        self.pods.get("").map(uids_of).unwrap_or_default()
+        self.pods.get("").map(decode_uids).unwrap_or_default()
     }
 }
 
-impl KnownPods {
+impl InitialPods {
     /// For a pod that the store does not have: returns true if the pod was lost in a recovery, and false if it was
     /// deleted. `pod` is the last version of the pod that its node received.
     pub(crate) fn was_lost(&self, uid: &str, pod: &Pod) -> bool {
-        let received = revision(pod);
+        let received_at = revision(pod);
         let is_in_range = |(committed, epoch_start): &(Revision, Revision)| {
-            *committed < received && received < *epoch_start
+            *committed < received_at && received_at < *epoch_start
         };
         self.lost_ranges.iter().any(is_in_range) && !self.uids.contains(uid)
     }
@@ -145,35 +152,35 @@ pub(crate) fn revision(pod: &Pod) -> Revision {
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-fn known_pods(view: &View) -> BTreeMap<String, Bytes> {
-    let records = view.range(KNOWN_PODS_PREFIX);
+fn encoded_uids_by_node(view: &View) -> BTreeMap<String, Bytes> {
+    let records = view.range(INITIAL_PODS_PREFIX);
     let entry = |(key, record): (&str, &Record)| {
-        let node = key.strip_prefix(KNOWN_PODS_PREFIX).unwrap_or_default();
+        let node = key.strip_prefix(INITIAL_PODS_PREFIX).unwrap_or_default();
         (node.to_owned(), record.value.clone())
     };
     records.map(entry).collect()
 }
 
-fn uids_of(known: &Bytes) -> BTreeSet<String> {
-    serde_json::from_slice(known).expect("`initial_state_writes` wrote valid JSON")
+fn decode_uids(encoded: &Bytes) -> BTreeSet<String> {
+    serde_json::from_slice(encoded).expect("`initial_state_writes` wrote valid JSON")
 }
 
 /// The fields of a pod that tell where it is bound.
 #[derive(Deserialize)]
 struct PodBinding {
-    metadata: Uid,
+    metadata: PodMetadata,
     #[serde(default)]
-    spec: PodSpecView,
+    spec: PodSpecNodeName,
 }
 
 #[derive(Deserialize)]
-struct Uid {
+struct PodMetadata {
     uid: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct PodSpecView {
+struct PodSpecNodeName {
     node_name: Option<String>,
 }
 
@@ -218,7 +225,7 @@ mod tests {
         store.apply(&command).events
     }
 
-    fn begin(store: &mut Store, epoch: u64, committed: Revision, tail: &[Event]) {
+    fn begin_epoch(store: &mut Store, epoch: u64, committed: Revision, tail: &[Event]) {
         let ended = EndedEpoch {
             epoch,
             committed,
@@ -245,21 +252,22 @@ mod tests {
         apply(&mut store, put("known", Some("n1")));
         apply(&mut store, put("unbound", None));
         apply(&mut store, put("elsewhere", Some("n2")));
-        let end = store.revision();
+        let last_revision = store.revision();
         assert!(
-            !was_lost(&store, "new", end + 1),
+            !was_lost(&store, "new", last_revision + 1),
             "no pod should be lost before a recovery"
         );
-        begin(&mut store, 1, end, &[]);
-        let first = 1 << 40;
+        begin_epoch(&mut store, 1, last_revision, &[]);
+        // The revisions of epoch `n` start at `n << 40`.
+        let epoch_start = 1 << 40;
         let cases = [
             ("deleted", 1, false),
-            ("deleted since", end, false),
-            ("new", end + 1, true),
-            ("new", first - 1, true),
-            ("of this epoch", first, false),
-            ("known", end + 1, false),
-            ("unbound", end + 1, false),
+            ("deleted since", last_revision, false),
+            ("new", last_revision + 1, true),
+            ("new", epoch_start - 1, true),
+            ("of this epoch", epoch_start, false),
+            ("known", last_revision + 1, false),
+            ("unbound", last_revision + 1, false),
             ("new", 0, false),
         ];
         for (uid, received, expected) in cases {
@@ -269,27 +277,27 @@ mod tests {
                 "{uid} at {received}"
             );
         }
-        // Later epochs know these pods too, even if this epoch deletes them.
+        // The record of these pods carries over to later epochs, even if epoch 1 deletes the pods.
         apply(&mut store, delete("known"));
-        let end_of_first = store.revision();
-        begin(&mut store, 3, end_of_first, &[]);
-        assert!(!was_lost(&store, "known", end + 1));
-        assert!(was_lost(&store, "new", end + 1));
-        assert!(!was_lost(&store, "new", end_of_first));
+        let last_revision_of_epoch_1 = store.revision();
+        begin_epoch(&mut store, 3, last_revision_of_epoch_1, &[]);
+        assert!(!was_lost(&store, "known", last_revision + 1));
+        assert!(was_lost(&store, "new", last_revision + 1));
+        assert!(!was_lost(&store, "new", last_revision_of_epoch_1));
         assert!(was_lost(&store, "of the short-lived epoch 2", 2 << 40));
     }
 
     /// The tail is the part of the chosen log that may be uncommitted. Other nodes may have committed different changes
     /// at its revisions.
     #[test]
-    fn the_tail_of_the_winning_log_counts_only_for_the_pods_that_it_changes() {
+    fn at_a_revision_of_the_tail_a_pod_counts_as_lost_unless_the_tail_contains_it() {
         let mut store = Store::new();
         apply(&mut store, put("early", Some("n1")));
         let committed = store.revision();
         let mut tail = apply(&mut store, put("brief", Some("n1")));
         tail.extend(apply(&mut store, delete("brief")));
         tail.extend(apply(&mut store, put("late", Some("n1"))));
-        begin(&mut store, 1, committed, &tail);
+        begin_epoch(&mut store, 1, committed, &tail);
         for (uid, expected) in [("brief", false), ("late", false), ("another", true)] {
             assert_eq!(was_lost(&store, uid, committed + 1), expected, "{uid}");
         }
@@ -300,7 +308,7 @@ mod tests {
     fn an_empty_node_name_means_unbound() {
         let mut store = Store::new();
         apply(&mut store, put("a", Some("")));
-        begin(&mut store, 1, 1, &[]);
+        begin_epoch(&mut store, 1, 1, &[]);
         let unbound = InitialState::of(&store.view()).unbound();
         assert_eq!(unbound, BTreeSet::from(["a".to_owned()]));
     }

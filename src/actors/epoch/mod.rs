@@ -1,5 +1,5 @@
-//! Records how an epoch began, and with which state. An epoch is one life of a cluster: it lasts from a bootstrap,
-//! restore or recovery until the next one.
+//! Records how an epoch began, and with which state. An epoch is one generation of a cluster: it lasts from a
+//! bootstrap, restore or recovery until the next one.
 
 pub(crate) mod initial_state;
 pub(crate) mod record;

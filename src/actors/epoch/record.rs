@@ -1,7 +1,7 @@
 //! Stores a record that tells operators how an epoch began: with a restore or with a recovery.
 //!
-//! This file does no I/O. The record is stored as a ConfigMap in `kube-system`. An Event would not do, because Events
-//! expire. `restore_record.rs` and `recovery_record.rs` decide what a record contains.
+//! This file does no I/O. The record is stored as a ConfigMap in `kube-system`. An Event is not suitable, because
+//! Events expire. `restore_record.rs` and `recovery_record.rs` decide what a record contains.
 
 use rand::RngCore;
 use serde::Serialize;
@@ -20,11 +20,11 @@ const RECORD_KEY: &str = "record.json";
 
 /// The kind of a record: "restore" or "recovery".
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Kind(pub(crate) &'static str);
+pub(crate) struct RecordKind(pub(crate) &'static str);
 
-impl Kind {
-    /// The writes that store the record at the beginning of the epoch. `data` holds further ConfigMap entries, which
-    /// summarise the record for people.
+impl RecordKind {
+    /// Returns the writes that store the record when the epoch begins. `data` holds further ConfigMap entries, which
+    /// summarise the record for people. Its entry `time` becomes the ConfigMap's creation time.
     pub(crate) fn operations(
         self,
         epoch: u64,
@@ -39,7 +39,7 @@ impl Kind {
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {
-                "name": self.name(epoch),
+                "name": self.config_map_name(epoch),
                 "namespace": NAMESPACE,
                 "uid": names::uid(entropy),
                 "creationTimestamp": time,
@@ -48,25 +48,25 @@ impl Kind {
             "data": data,
         });
         vec![Operation::Put {
-            key: self.key(epoch),
+            key: self.store_key(epoch),
             value: codec::encode(&object),
         }]
     }
 
     /// The epoch's record of this kind, if one was written and still exists.
     pub(crate) fn find<R: DeserializeOwned>(self, view: &View, epoch: u64) -> Option<R> {
-        let value = &view.get(&self.key(epoch))?.value;
+        let value = &view.get(&self.store_key(epoch))?.value;
         let object: Value = serde_json::from_slice(value).ok()?;
         serde_json::from_str(object["data"][RECORD_KEY].as_str()?).ok()
     }
 
-    fn name(self, epoch: u64) -> String {
+    fn config_map_name(self, epoch: u64) -> String {
         format!("kagero-{}-{epoch}", self.0)
     }
 
-    fn key(self, epoch: u64) -> String {
+    fn store_key(self, epoch: u64) -> String {
         let config_maps =
             registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
-        config_maps.key(Some(NAMESPACE), &self.name(epoch))
+        config_maps.key(Some(NAMESPACE), &self.config_map_name(epoch))
     }
 }

@@ -7,34 +7,35 @@ use rand::RngCore;
 use serde_json::json;
 
 use super::super::protocol::messages::{RecoveryMember, RecoveryRecord};
-use super::record::Kind;
+use super::record::RecordKind;
 use crate::raft::{MemberReport, MemberState, PeerId, RecoveryPlan};
 use crate::store::{Operation, View};
 
-const RECOVERY: Kind = Kind("recovery");
+const RECOVERY: RecordKind = RecordKind("recovery");
 
 /// Describes a plan; `coordinator` is the node that carries it out.
 pub(crate) fn describe(plan: &RecoveryPlan, coordinator: &str) -> RecoveryRecord {
+    // The winner is the survivor whose log the new epoch continues.
     let winner = plan.members[&plan.winner].process.name.clone();
     let mut members: Vec<_> = plan.members.iter().map(describe_member).collect();
     members.sort_by(|a, b| (&a.name, &a.incarnation).cmp(&(&b.name, &b.incarnation)));
-    let commits = plan.survivors().map(|(_, _, summary)| summary.commit);
+    let commit_indexes = plan.survivors().map(|(_, _, summary)| summary.commit);
     RecoveryRecord {
         epoch: plan.epoch,
         from_epoch: plan.from.epoch,
         time: String::new(),
         coordinator: coordinator.to_owned(),
-        may_be_lost: may_be_lost(plan, &winner),
+        may_be_lost: describe_possible_loss(plan, &winner),
         winner,
         last_term: plan.position.term,
         last_index: plan.position.index,
-        commit_index: commits.max().unwrap_or_default(),
+        commit_index: commit_indexes.max().unwrap_or_default(),
         members,
     }
 }
 
 fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
-    let (dead, last_term, last_index) = match &report.state {
+    let (evidence_of_death, last_term, last_index) = match &report.state {
         MemberState::Dead(evidence) => (evidence.to_string(), 0, 0),
         MemberState::Survives(summary) => {
             (String::new(), summary.position.term, summary.position.index)
@@ -43,8 +44,8 @@ fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
     RecoveryMember {
         name: report.process.name.clone(),
         incarnation: id.to_string(),
-        role: if report.votes { "voter" } else { "standby" }.to_owned(),
-        dead,
+        role: if report.is_voter { "voter" } else { "standby" }.to_owned(),
+        dead: evidence_of_death,
         last_term,
         last_index,
     }
@@ -53,8 +54,8 @@ fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
 /// Describes which writes may be lost. A write is acknowledged once a majority of the voters has it. If a majority is
 /// dead, it is possible that only dead voters had the write. So a recovery cannot promise that nothing is lost. It can
 /// only name the last entry that is certainly kept.
-fn may_be_lost(plan: &RecoveryPlan, winner: &str) -> String {
-    let voters = plan.members.values().filter(|member| member.votes);
+fn describe_possible_loss(plan: &RecoveryPlan, winner: &str) -> String {
+    let voters = plan.members.values().filter(|member| member.is_voter);
     let dead = voters
         .clone()
         .filter(|m| matches!(m.state, MemberState::Dead(_)));
@@ -68,14 +69,17 @@ fn may_be_lost(plan: &RecoveryPlan, winner: &str) -> String {
     )
 }
 
-/// The writes that store the record, at the beginning of the epoch.
+/// Returns the writes that store the record. They are applied when the epoch begins.
 pub(crate) fn operations(record: &RecoveryRecord, entropy: &mut dyn RngCore) -> Vec<Operation> {
-    let dead = record.members.iter().filter(|m| !m.dead.is_empty());
-    let dead: Vec<_> = dead.map(|m| format!("{}: {}", m.name, m.dead)).collect();
+    // A member's field `dead` holds the evidence of its death, and is empty for a survivor.
+    let dead_members = record.members.iter().filter(|m| !m.dead.is_empty());
+    let lines: Vec<_> = dead_members
+        .map(|m| format!("{}: {}", m.name, m.dead))
+        .collect();
     let data = json!({
         "time": record.time,
         "winner": record.winner,
-        "dead": dead.join("\n"),
+        "dead": lines.join("\n"),
         "mayBeLost": record.may_be_lost,
     });
     RECOVERY.operations(record.epoch, record, data, entropy)
@@ -115,18 +119,18 @@ mod tests {
             configuration: Configuration::default(),
         });
         let superseded = MemberState::Dead(Evidence::Superseded { by: PeerId(22) });
-        let operator = MemberState::Dead(Evidence::Operator);
+        let declared_dead = MemberState::Dead(Evidence::Operator);
         let member_in_state = |number: u64, state| {
             let process = ProcessInfo {
                 name: format!("n{number}"),
                 ..ProcessInfo::default()
             };
-            let votes = true;
+            let is_voter = true;
             let contact = Bytes::new();
             let report = MemberReport {
                 process,
                 contact,
-                votes,
+                is_voter,
                 state,
             };
             (PeerId(number), report)
@@ -140,7 +144,7 @@ mod tests {
             members: BTreeMap::from([
                 member_in_state(1, survivor),
                 member_in_state(2, superseded),
-                member_in_state(3, operator),
+                member_in_state(3, declared_dead),
             ]),
         }
     }

@@ -1,9 +1,9 @@
 //! Orders certificates from an ACME server (RFC 8555), e.g. Let's Encrypt, for Ingresses whose Secret is missing.
 //!
-//! Only the leader places orders, so a cluster orders each certificate once. The ACME server then requests a token by
-//! plain HTTP (the HTTP-01 challenge). The request may reach any node, so the token is stored in a ConfigMap that all
-//! nodes read. The certificate is stored in the Secret that the Ingress names. A Secret that this module did not create
-//! is never changed.
+//! Only the leader places orders, so a cluster orders each certificate once. The ACME server then checks each host: it
+//! sends a token by plain HTTP and expects the matching response (the HTTP-01 challenge). The request may reach any
+//! node, so the response is stored in a ConfigMap that all nodes read. The certificate is stored in the Secret that the
+//! Ingress names. A Secret that this module did not create is never changed.
 
 mod order;
 
@@ -20,16 +20,16 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::certificates::secrets_of;
+use super::certificates::tls_secrets_of;
 use super::validity::validity;
 use super::{COMPONENT, Dependencies};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::replica::{Objects, Replica};
 use crate::control::{EventSource, Level, event};
-use crate::resource::cache::ingresses::is_ours;
+use crate::resource::cache::ingresses::is_served_by_kagero;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
 use crate::store::{Record, Revision, View};
-use order::{Issued, OrderError};
+use order::{IssuedCertificate, OrderError};
 
 /// How often the leader looks for certificates that must be ordered or renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ struct DueCertificate {
     hosts: BTreeSet<String>,
     /// The Ingress that gets the Events about the order.
     ingress: ObjectKey,
-    /// Whether the Secret exists and is replaced.
+    /// Whether the Secret already exists, so that the new certificate replaces an old one.
     is_renewal: bool,
 }
 
@@ -75,7 +75,7 @@ fn challenges_record(view: &View) -> Option<&Record> {
     view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}"))
 }
 
-/// The revision that [`challenges`] returns. This function does not parse the responses.
+/// The revision at which the challenge responses were written. This is cheaper than [`challenges`], which parses them.
 pub(super) fn challenges_revision(view: &View) -> Revision {
     challenges_record(view).map_or(0, |record| record.mod_revision)
 }
@@ -118,8 +118,8 @@ fn due_certificates<'a>(
     now: Timestamp,
 ) -> Vec<DueCertificate> {
     let mut by_secret = BTreeMap::<ObjectKey, DueCertificate>::new();
-    for (ingress, object) in ingresses {
-        for (secret, hosts) in secrets_of(ingress, object) {
+    for (ingress_key, ingress) in ingresses {
+        for (secret, hosts) in tls_secrets_of(ingress_key, ingress) {
             // A wildcard name needs a DNS challenge, which is not supported.
             let hosts = hosts.into_iter().filter(|host| !host.starts_with('*'));
             let due = by_secret
@@ -127,7 +127,7 @@ fn due_certificates<'a>(
                 .or_insert_with(|| DueCertificate {
                     secret,
                     hosts: BTreeSet::new(),
-                    ingress: ingress.clone(),
+                    ingress: ingress_key.clone(),
                     is_renewal: false,
                 });
             due.hosts.extend(hosts);
@@ -137,7 +137,8 @@ fn due_certificates<'a>(
         let key = format!("secrets/{}/{}", due.secret.namespace, due.secret.name);
         if let Some(record) = view.get(&key) {
             due.is_renewal = true;
-            renewal_time(&record.value).filter(|at| *at <= now)?;
+            // Skip the Secret if this module did not create it, or if its renewal time has not come yet.
+            renewal_time(&record.value).filter(|time| *time <= now)?;
         }
         (!due.hosts.is_empty()).then_some(due)
     };
@@ -145,7 +146,7 @@ fn due_certificates<'a>(
 }
 
 /// Orders certificates while this node leads.
-pub(super) struct Certifier {
+pub(super) struct AcmeClient {
     options: AcmeOptions,
     deps: Dependencies,
     ingresses: Objects<Ingress>,
@@ -154,8 +155,8 @@ pub(super) struct Certifier {
     backoffs: BTreeMap<ObjectKey, (u32, Instant)>,
 }
 
-impl Certifier {
-    /// Creates a certifier. It does nothing until [`Self::run`] is called.
+impl AcmeClient {
+    /// Creates the client. It does nothing until [`Self::run`] is called.
     pub(super) fn new(options: AcmeOptions, deps: Dependencies) -> Self {
         Self {
             options,
@@ -166,28 +167,28 @@ impl Certifier {
         }
     }
 
-    /// Works until the node stops.
+    /// Runs until the node stops.
     pub(super) async fn run(mut self) {
-        let mut replica = Replica::new(self.deps.known.clone());
+        let mut replica = Replica::new(self.deps.cluster_view.clone());
         let mut newest_view = None;
         loop {
             // Even without changes, a certificate may need a renewal.
             match timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
-                Ok(Some(news)) => {
-                    self.ingresses.update_yielding(&news).await;
-                    self.classes.update(&news);
-                    newest_view = Some(news.view);
+                Ok(Some(state_update)) => {
+                    self.ingresses.update_yielding(&state_update).await;
+                    self.classes.update(&state_update);
+                    newest_view = Some(state_update.view);
                 }
                 Err(_) => {}
             }
-            let known = self.deps.known.borrow().clone();
-            let leads = known.is_some_and(|known| known.soft_state.leads);
+            let cluster_view = self.deps.cluster_view.borrow().clone();
+            let leads = cluster_view.is_some_and(|cluster_view| cluster_view.soft_state.leads);
             let Some(view) = newest_view.as_ref().filter(|_| leads) else {
                 continue;
             };
-            if let Some(next) = self.next_due(view).await {
-                self.order(next, view).await;
+            if let Some(next_due) = self.next_due(view).await {
+                self.order(next_due, view).await;
             }
             // Give the replica time to apply the writes before the next check.
             sleep(Duration::from_secs(1)).await;
@@ -200,32 +201,38 @@ impl Certifier {
             let class = self.classes.get(&ObjectKey::new("", class));
             class.map(AsRef::as_ref)
         };
-        let served = self
+        let served_ingresses = self
             .ingresses
             .iter()
-            .filter(|(_, ingress)| is_ours(ingress, find_class));
-        let served = served.map(|(key, ingress)| (key.clone(), ingress.clone()));
-        let served: Vec<_> = served.collect();
-        let (view, wall, now) = (view.clone(), self.deps.clock.wall(), Instant::now());
+            .filter(|(_, ingress)| is_served_by_kagero(ingress, find_class));
+        let served_ingresses =
+            served_ingresses.map(|(key, ingress)| (key.clone(), ingress.clone()));
+        let served_ingresses: Vec<_> = served_ingresses.collect();
+        let (view, wall_time, now) = (view.clone(), self.deps.clock.wall(), Instant::now());
         let mut backoffs = self.backoffs.clone();
         let search = move || {
-            let ingresses = served.iter().map(|(key, ingress)| (key, &**ingress));
-            let due = due_certificates(ingresses, &view, wall);
+            let ingresses = served_ingresses
+                .iter()
+                .map(|(key, ingress)| (key, &**ingress));
+            let due = due_certificates(ingresses, &view, wall_time);
             let due_secrets: BTreeSet<_> = due.iter().map(|due| due.secret.clone()).collect();
             backoffs.retain(|secret, _| due_secrets.contains(secret));
-            let is_backoff_over =
-                |due: &DueCertificate| backoffs.get(&due.secret).is_none_or(|(_, at)| *at <= now);
-            let next = due.into_iter().find(is_backoff_over);
-            (next, backoffs)
+            let is_backoff_over = |due: &DueCertificate| {
+                backoffs
+                    .get(&due.secret)
+                    .is_none_or(|(_, time)| *time <= now)
+            };
+            let next_due = due.into_iter().find(is_backoff_over);
+            (next_due, backoffs)
         };
         #[expect(
             clippy::disallowed_methods,
             reason = "no simulation orders certificates"
         )]
         let found = tokio::task::spawn_blocking(search).await;
-        let (next, backoffs) = found.ok()?;
+        let (next_due, backoffs) = found.ok()?;
         self.backoffs = backoffs;
-        next
+        next_due
     }
 
     async fn order(&mut self, due: DueCertificate, view: &View) {
@@ -257,7 +264,7 @@ impl Certifier {
                     .copied()
                     .unwrap_or((0, Instant::now()));
                 let delay = RETRY_DELAY
-                    .saturating_mul(1 << failures.min(10))
+                    .saturating_mul(1 << failures.min(10)) // Limited so that the shift cannot overflow.
                     .min(RETRY_DELAY_MAX);
                 self.backoffs
                     .insert(due.secret.clone(), (failures + 1, Instant::now() + delay));
@@ -293,7 +300,7 @@ impl Certifier {
 /// Writes a certificate to its Secret.
 async fn store_certificate(
     due: &DueCertificate,
-    issued: &Issued,
+    issued: &IssuedCertificate,
     submit: &Recipient<Submit>,
 ) -> Result<(), OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
@@ -325,7 +332,6 @@ fn patch(plural: &str, key: &ObjectKey, patch: Value) -> Request {
 
 async fn write(submit: &Recipient<Submit>, request: Request) -> Result<(), Status> {
     let replies = submit.send(Submit(vec![request])).await;
-    // No answer means that the node is stopping.
     let reply = replies.ok().and_then(|mut replies| replies.pop());
     reply.unwrap_or_else(|| Err(Status::internal("the node is stopping")))?;
     Ok(())
@@ -340,12 +346,13 @@ mod tests {
     #[test]
     fn missing_or_expiring_certificates_are_due() {
         let mut store = Store::new();
-        let mut put = |name: &str, renew: Option<&str>| {
-            let annotations = renew.map(|renew| json!({ RENEW_AT_ANNOTATION: renew }));
+        let mut put = |name: &str, renew_at: Option<&str>| {
+            let annotations = renew_at.map(|renew_at| json!({ RENEW_AT_ANNOTATION: renew_at }));
             let secret = json!({"metadata": {"name": name, "annotations": annotations}});
             let key = format!("secrets/default/{name}");
             store::write(&mut store, &key, Some(&secret.to_string()));
         };
+        // A Secret without the annotation was created by a user, and is never replaced.
         put("own", None);
         put("fresh", Some("2026-03-01T00:00:00Z"));
         put("old", Some("2026-01-01T00:00:00Z"));

@@ -1,7 +1,7 @@
 //! Reads the ingress-nginx annotations of an Ingress that change how a request is answered.
 //!
 //! `resource/validate/ingress.rs` lists the supported annotations, and warns about all others. If an annotation that
-//! restricts access is invalid or not supported, all requests to that Ingress are refused.
+//! restricts access is invalid or not supported, the Ingress is *closed*: all requests to it are refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +15,11 @@ use crate::resource::validate::ingress::{NGINX_PREFIX, restricts_access};
 const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// The longest read timeout that an Ingress may set: a day, in seconds. A much larger number would overflow the clock.
 const READ_TIMEOUT_SECONDS_MAX: u64 = 86_400;
-/// The longest value of the annotations in [`REPEATED`], in bytes. A longer value closes the Ingress.
-const REPEATED_BYTES_MAX: usize = 1_024;
-/// The annotations whose value is copied for each path, or has variables that a request fills with kilobytes each.
-const REPEATED: [&str; 4] = [
+/// The longest value of the annotations in [`LENGTH_LIMITED`], in bytes. A longer value closes the Ingress.
+const VALUE_BYTES_MAX: usize = 1_024;
+/// The annotations whose length is limited, because a long value would use much memory. Either the value is copied for
+/// each path, or it contains variables, each of which a request can expand to kilobytes.
+const LENGTH_LIMITED: [&str; 4] = [
     "auth-signin",
     "auth-url",
     "rewrite-target",
@@ -31,22 +32,24 @@ pub(super) struct AnnotationSettings {
     pub(super) protocol: Option<Protocol>,
     pub(super) read_timeout: Duration,
     pub(super) body_bytes_max: Option<u64>,
-    pub(super) tls: Tls,
+    pub(super) https_redirect: HttpsRedirect,
     pub(super) allowed_from: Option<AddressRanges>,
     pub(super) denied_from: Option<AddressRanges>,
-    pub(super) passwords: Option<Passwords>,
+    pub(super) passwords: Option<BasicAuthSettings>,
     pub(super) external_auth: Option<ExternalAuthSettings>,
     /// The `Host` header for the backend, if it is not the client's.
     pub(super) host: Option<String>,
+    /// Whether the Ingress's paths are regular expressions.
     pub(super) has_patterns: bool,
+    /// The path that the backend receives in place of the matched path.
     pub(super) rewrite: Option<String>,
     /// If set, all requests are refused with this reason.
     pub(super) closed_reason: Option<String>,
 }
 
-/// The users and passwords for basic authentication.
+/// Where the users and passwords for basic authentication are stored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Passwords {
+pub(super) struct BasicAuthSettings {
     /// The name of a Secret in the Ingress' namespace.
     pub(super) secret: String,
     /// If true, the Secret has one key per user. If false, the Secret's key `auth` holds an `htpasswd` file.
@@ -66,13 +69,13 @@ pub(super) struct ExternalAuthSettings {
 
 /// Which clients are redirected to HTTPS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tls {
+pub(super) enum HttpsRedirect {
     /// No clients. As in k3s, hosts with a certificate are also served by plain HTTP.
-    Optional,
+    Never,
     /// Clients of hosts that have a certificate.
-    Redirect,
+    HostsWithCertificate,
     /// All clients.
-    Force,
+    Always,
 }
 
 /// Reads the annotations.
@@ -80,13 +83,13 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let get = |name: &str| Some(annotations?.get(&format!("{NGINX_PREFIX}{name}"))?.trim());
     let is_true = |name: &str| get(name) == Some("true");
     let is_too_long = |name: &str| {
-        REPEATED.contains(&name) && get(name).is_some_and(|text| text.len() > REPEATED_BYTES_MAX)
+        LENGTH_LIMITED.contains(&name) && get(name).is_some_and(|text| text.len() > VALUE_BYTES_MAX)
     };
     let text = |name: &str| {
         let text = get(name).filter(|text| !text.is_empty() && !is_too_long(name));
         text.map(str::to_owned)
     };
-    let too_long = REPEATED.into_iter().find(|name| is_too_long(name));
+    let too_long = LENGTH_LIMITED.into_iter().find(|name| is_too_long(name));
     let unsupported = annotations.and_then(unsupported_restriction);
     let mut closed_reason = unsupported.or(too_long.map(too_long_reason));
     let mut reject_invalid = |name: &str| {
@@ -108,8 +111,9 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     if !matches!(get("auth-type"), None | Some("basic" | "")) {
         reject_invalid("auth-type");
     }
+    // `auth-type` without `auth-secret` yields an empty Secret name, which closes the Ingress later.
     let secret = text("auth-secret").or_else(|| text("auth-type").map(|_| String::new()));
-    let passwords = secret.map(|secret| Passwords {
+    let passwords = secret.map(|secret| BasicAuthSettings {
         secret,
         has_key_per_user: get("auth-secret-type") == Some("auth-map"),
         realm: text("auth-realm").unwrap_or_else(|| "Authentication Required".to_owned()),
@@ -120,7 +124,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         answer_headers: text("auth-response-headers").unwrap_or_default(),
     });
     let protocol = text("backend-protocol").and_then(|text| {
-        let protocol = protocol(&text);
+        let protocol = parse_protocol(&text);
         if protocol.is_none() {
             reject_invalid("backend-protocol");
         }
@@ -133,7 +137,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         body_bytes_max: get("proxy-body-size")
             .and_then(parse_size)
             .filter(|bytes| *bytes > 0),
-        tls: tls(is_true),
+        https_redirect: https_redirect(is_true),
         allowed_from,
         denied_from,
         passwords,
@@ -145,11 +149,11 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     }
 }
 
-fn tls(is_true: impl Fn(&str) -> bool) -> Tls {
+fn https_redirect(is_true: impl Fn(&str) -> bool) -> HttpsRedirect {
     match () {
-        () if is_true("force-ssl-redirect") => Tls::Force,
-        () if is_true("ssl-redirect") => Tls::Redirect,
-        () => Tls::Optional,
+        () if is_true("force-ssl-redirect") => HttpsRedirect::Always,
+        () if is_true("ssl-redirect") => HttpsRedirect::HostsWithCertificate,
+        () => HttpsRedirect::Never,
     }
 }
 
@@ -161,7 +165,7 @@ fn read_timeout(text: Option<&str>) -> Duration {
 }
 
 fn too_long_reason(name: &str) -> String {
-    format!("closed: the annotation {NGINX_PREFIX}{name} has more than {REPEATED_BYTES_MAX} bytes")
+    format!("closed: the annotation {NGINX_PREFIX}{name} has more than {VALUE_BYTES_MAX} bytes")
 }
 
 /// The reason to refuse all requests, if an annotation restricts access in a way that Kagero does not support.
@@ -175,7 +179,7 @@ fn unsupported_restriction(annotations: &BTreeMap<String, String>) -> Option<Str
     ))
 }
 
-fn protocol(text: &str) -> Option<Protocol> {
+fn parse_protocol(text: &str) -> Option<Protocol> {
     match text.to_ascii_uppercase().as_str() {
         "HTTP" | "AUTO_HTTP" => Some(Protocol::Http),
         "HTTPS" => Some(Protocol::Https),
@@ -212,6 +216,7 @@ mod tests {
 
     #[test]
     fn each_supported_annotation_has_an_effect() {
+        // One value for each name in `NGINX_SUPPORTED`, in the same order.
         let values = [
             "10.0.0.0/8",
             "family",
@@ -234,13 +239,13 @@ mod tests {
         ];
         for (name, value) in NGINX_SUPPORTED.iter().zip(values) {
             // Some annotations have an effect only together with another annotation.
-            let other = match *name {
+            let prerequisite = match *name {
                 "auth-realm" | "auth-secret-type" => ("auth-secret", "users"),
                 "auth-signin" | "auth-response-headers" => ("auth-url", "http://auth/"),
                 _ => ("", ""),
             };
-            let settings = settings_of(&[(name, value), other]);
-            assert_ne!(settings, settings_of(&[other]), "{name}");
+            let settings = settings_of(&[(name, value), prerequisite]);
+            assert_ne!(settings, settings_of(&[prerequisite]), "{name}");
             assert_eq!(settings.closed_reason, None, "{name}");
         }
         assert_eq!(
@@ -278,10 +283,10 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_that_would_be_repeated_closes_the_ingress() {
-        let longest = "a".repeat(REPEATED_BYTES_MAX);
+    fn a_value_above_the_length_limit_closes_the_ingress() {
+        let longest = "a".repeat(VALUE_BYTES_MAX);
         let too_long = format!("{longest}a");
-        for name in REPEATED {
+        for name in LENGTH_LIMITED {
             assert_eq!(settings_of(&[(name, longest.as_str())]).closed_reason, None);
             let settings = settings_of(&[(name, too_long.as_str())]);
             assert!(settings.host.is_none() && settings.rewrite.is_none());

@@ -22,29 +22,33 @@ struct TlsSecret {
 }
 
 /// The key pair parsed from a Secret, and the Secret's revision (0 if the Secret does not exist).
-struct CachedKey {
+struct CachedKeyPair {
     revision: Revision,
     key: Option<Arc<CertifiedKey>>,
 }
 
 /// A cache of the TLS Secrets that Ingresses refer to.
-pub(super) struct Secrets {
+pub(super) struct TlsSecretCache {
     /// The self-signed certificate for all hosts that have none of their own.
     default_certificate: Arc<CertifiedKey>,
-    cache: BTreeMap<ObjectKey, CachedKey>,
+    cache: BTreeMap<ObjectKey, CachedKeyPair>,
 }
 
 /// A Secret that does not contain a certificate and its key.
 #[derive(Debug)]
-pub(super) struct Unusable {
+pub(super) struct UnusableSecret {
     pub(super) secret: ObjectKey,
     /// An Ingress that refers to the Secret.
     pub(super) ingress: ObjectKey,
     pub(super) reason: String,
 }
 
-/// The TLS Secrets that an Ingress refers to, each with the hosts that it is used for.
-pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, BTreeSet<String>)> {
+/// The TLS Secrets that an Ingress refers to, each with the hosts that it is used for. A TLS entry without hosts
+/// applies to the hosts of all rules.
+pub(super) fn tls_secrets_of(
+    key: &ObjectKey,
+    ingress: &Ingress,
+) -> Vec<(ObjectKey, BTreeSet<String>)> {
     let Some(spec) = &ingress.spec else {
         return Vec::new();
     };
@@ -65,7 +69,7 @@ pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, 
     tls.collect()
 }
 
-impl Secrets {
+impl TlsSecretCache {
     /// Creates an empty cache.
     pub(super) fn new() -> Result<Self, CertificateError> {
         Ok(Self {
@@ -87,24 +91,24 @@ impl Secrets {
         &mut self,
         view: &View,
         ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Ingress>)>,
-    ) -> (Certificates, Vec<Unusable>) {
+    ) -> (Certificates, Vec<UnusableSecret>) {
         let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut old_cache = std::mem::take(&mut self.cache);
-        // The oldest Ingress comes first, so that a newer Ingress cannot replace the certificate of an older one's
-        // host.
-        for (ingress, object) in oldest_first(ingresses.collect()) {
-            for (secret, names) in secrets_of(ingress, object) {
+        // The oldest Ingress comes first, so that a newer Ingress cannot replace the certificate of a host that an
+        // older Ingress has.
+        for (ingress_key, ingress) in oldest_first(ingresses.collect()) {
+            for (secret, secret_hosts) in tls_secrets_of(ingress_key, ingress) {
                 let current_revision = revision(view, &secret);
                 let cached = old_cache
                     .remove(&secret)
                     .filter(|entry| entry.revision == current_revision);
                 let entry = self.cache.entry(secret.clone()).or_insert_with(|| {
                     cached.unwrap_or_else(|| {
-                        let key = match load(view, &secret) {
+                        let key = match load_key_pair(view, &secret) {
                             Ok(key) => key,
                             Err(reason) => {
-                                let (secret, ingress) = (secret.clone(), ingress.clone());
-                                unusable.push(Unusable {
+                                let (secret, ingress) = (secret.clone(), ingress_key.clone());
+                                unusable.push(UnusableSecret {
                                     secret,
                                     ingress,
                                     reason,
@@ -112,14 +116,14 @@ impl Secrets {
                                 None
                             }
                         };
-                        CachedKey {
+                        CachedKeyPair {
                             revision: current_revision,
                             key,
                         }
                     })
                 });
                 if let Some(key) = &entry.key {
-                    for name in names {
+                    for name in secret_hosts {
                         hosts.entry(name).or_insert_with(|| key.clone());
                     }
                 }
@@ -132,8 +136,8 @@ impl Secrets {
     }
 }
 
-/// Reads a Secret; `None` if it does not exist.
-fn load(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, String> {
+/// Reads the certificate and key in a Secret. Returns `None` if the Secret does not exist.
+fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, String> {
     let Some(record) = view.get(&store_key(secret)) else {
         return Ok(None);
     };
@@ -168,14 +172,14 @@ mod tests {
             let ingress: Ingress = serde_json::from_value(object).unwrap();
             (ObjectKey::new("default", name), Arc::new(ingress))
         };
-        let both = [
+        let old_and_new = [
             created_at("new", "2026-02-01T00:00:00Z"),
             created_at("old", "2026-01-01T00:00:00Z"),
         ];
-        let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
+        let (mut store, mut secrets) = (Store::new(), TlsSecretCache::new().unwrap());
         put(&mut store, &json!({}));
         let view = store.view();
-        let ingresses = both.iter().map(|(key, ingress)| (key, ingress));
+        let ingresses = old_and_new.iter().map(|(key, ingress)| (key, ingress));
         let (_, unusable) = secrets.certificates(&view, ingresses);
         assert_eq!(unusable[0].ingress.name, "old");
     }
@@ -187,14 +191,15 @@ mod tests {
             serde_json::from_value::<Ingress>(json!({"metadata": {}, "spec": spec})).unwrap(),
         );
         let key = ObjectKey::new("default", "web");
-        let hosts = secrets_of(&key, &ingress);
+        let hosts = tls_secrets_of(&key, &ingress);
         let hosts: Vec<Vec<&str>> = hosts
             .iter()
             .map(|(_, h)| h.iter().map(String::as_str).collect())
             .collect();
         assert_eq!(hosts, [["a"], ["b"]]);
 
-        let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
+        let (mut store, mut secrets) = (Store::new(), TlsSecretCache::new().unwrap());
+        // Returns whether the Secret has changed, and the newly reported problems.
         let mut refresh = |store: &Store| {
             let changed =
                 secrets.have_changed(&store.view(), &[ObjectKey::new("default", "cert")].into());
@@ -224,10 +229,10 @@ mod tests {
             &mut store,
             &json!({"data": {"tls.crt": "eA==", "tls.key": "eA=="}}),
         );
-        let (changed, reason) = refresh(&store);
+        let (changed, reasons) = refresh(&store);
         assert!(
-            changed && reason[0].contains("no certificate"),
-            "{reason:?}"
+            changed && reasons[0].contains("no certificate"),
+            "{reasons:?}"
         );
     }
 }

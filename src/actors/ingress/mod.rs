@@ -1,9 +1,10 @@
 //! Serves Ingresses on this node: follows the node's replica of the state, and gives the proxy its routing table.
 //!
 //! The proxy is a separate crate, `src/ingress`. The HTTP and HTTPS ports are bound only while there is an Ingress to
-//! serve, and only if the ports are free. This disturbs a machine's own web server as little as possible. If several
-//! nodes share a machine, the first node binds the ports, and another node takes them over when the first one exits.
-//! The leader writes the nodes' addresses to the Ingresses (`control/ingress.rs`) and orders certificates (`acme`).
+//! serve, and only if the ports are free. In this way, a web server that already runs on the machine is disturbed as
+//! little as possible. If several nodes share a machine, the first node binds the ports, and another node takes them
+//! over when the first one exits. The leader writes the nodes' addresses to the Ingresses (`control/ingress.rs`) and
+//! orders certificates (`acme`).
 
 pub mod acme;
 mod annotations;
@@ -24,7 +25,7 @@ use std::time::Duration;
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_ingress::{Guarded, Listeners, Proxy, Settings, State, bind};
+use kagero_ingress::{ConnectionTask, Listeners, Proxy, Settings, State, bind};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::{Mutex, watch};
@@ -38,13 +39,13 @@ use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::timers;
-use crate::env::workers::contain_future;
+use crate::env::workers::catch_panic_async;
 use crate::raft::PeerId;
-use crate::resource::cache::ingresses::{SERVES_INGRESS, serves};
+use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
 use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
-use certificates::Unusable;
+use certificates::UnusableSecret;
 use sources::Sources;
 
 /// How often the server tries again to bind a busy port, and repeats a write that had no effect.
@@ -58,9 +59,10 @@ const REBUILD_DELAY_MAX: Duration = Duration::from_secs(1);
 const THREADS_MAX: usize = 4;
 /// The maximum number of client connections.
 const CONNECTIONS_MAX: usize = 10_000;
-/// The connection limit is at most `open_files_max / FILES_DIVISOR`. The proxy may use a quarter of the process's open
-/// files, and each connection may need two files. The API server gets half of the open files.
-const FILES_DIVISOR: u64 = 8;
+/// The connection limit is at most `open_files_max / OPEN_FILES_DIVISOR`. The value is 8 because the proxy may
+/// use a quarter of the process's open files, and each connection may need two files. The API server gets half of the
+/// open files.
+const OPEN_FILES_DIVISOR: u64 = 8;
 /// The connection limit is at most `memory_bytes / MEMORY_BYTES_PER_CONNECTION`. A connection with an unfinished
 /// request uses about 256 KiB, and the node must survive a flood of such connections.
 const MEMORY_BYTES_PER_CONNECTION: u64 = 512 << 10;
@@ -84,15 +86,17 @@ pub struct IngressOptions {
 /// The parts of the node that the Ingress server uses.
 #[derive(Clone)]
 pub struct Dependencies {
-    /// The id of the node's process (its incarnation), and the node's name.
-    pub node: (PeerId, String),
+    /// The id of the node's process.
+    pub incarnation: PeerId,
+    /// The node's name.
+    pub node_name: String,
     /// The node's replica.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Submits writes.
     pub submit: Recipient<Submit>,
-    /// Timestamps for Events.
+    /// Provides the timestamps of Events.
     pub clock: Rc<dyn Clock>,
-    /// Random names for Events.
+    /// Generates the random names of Events.
     pub entropy: Entropy,
     /// Counts requests.
     pub metrics: IngressMetrics,
@@ -107,11 +111,12 @@ pub fn start(
     memory_bytes: u64,
 ) {
     if let Some(acme) = options.acme.clone() {
-        let certifier = acme::Certifier::new(acme, deps.clone());
-        tokio::task::spawn_local(certifier.run());
+        let acme_client = acme::AcmeClient::new(acme, deps.clone());
+        tokio::task::spawn_local(acme_client.run());
     }
-    let connections_max =
-        open_files_max.map_or(CONNECTIONS_MAX, |files| (files / FILES_DIVISOR) as usize);
+    let connections_max = open_files_max.map_or(CONNECTIONS_MAX, |files| {
+        (files / OPEN_FILES_DIVISOR) as usize
+    });
     let connections_max =
         connections_max.min((memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize);
     match IngressServer::new(options, deps.clone(), connections_max.min(CONNECTIONS_MAX)) {
@@ -125,7 +130,7 @@ struct IngressServer {
     options: IngressOptions,
     connections_max: usize,
     deps: Dependencies,
-    /// Another thread holds the lock while it builds the proxy's state.
+    /// The objects from which the proxy's state is built. The thread that builds the state holds the lock.
     sources: Arc<Mutex<Sources>>,
     proxy: Option<Proxy>,
     /// While the ports cannot be bound: since when, and whether an Event has reported the problem.
@@ -141,10 +146,10 @@ struct NodeMetadata {
 }
 
 /// Catches a panic while handling an untrusted request, so that the node keeps running.
-fn guard(work: Guarded) -> Guarded {
+fn catch_panics(task: ConnectionTask) -> ConnectionTask {
     Box::pin(async move {
-        // The panic is in the log, and the connection is closed.
-        let _ = contain_future(work).await;
+        // The error can be ignored: the panic has been logged, and the connection is closed.
+        let _ = catch_panic_async(task).await;
     })
 }
 
@@ -168,25 +173,26 @@ impl IngressServer {
 
     /// Serves until the node stops.
     async fn run(mut self) {
-        let mut replica = Replica::new(self.deps.known.clone());
+        let mut replica = Replica::new(self.deps.cluster_view.clone());
         let mut retry = interval_at(timers::deadline(RETRY_INTERVAL), RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut newest_view: Option<View> = None;
         loop {
             tokio::select! {
-                news = replica.next() => {
-                    let Some(news) = news else { return };
-                    let affects_proxy = self.sources.lock().await.apply_changes(&news).await;
+                state_update = replica.next() => {
+                    let Some(state_update) = state_update else { return };
+                    let affects_proxy = self.sources.lock().await.apply_changes(&state_update).await;
                     if affects_proxy {
                         let began = Instant::now();
-                        self.update_proxy(&news.view).await;
+                        self.update_proxy(&state_update.view).await;
                         // Pause for as long as the rebuild took, so that rebuilding uses at most half of a processor's
                         // time.
                         sleep(began.elapsed().min(REBUILD_DELAY_MAX)).await;
                     }
-                    newest_view = Some(news.view);
+                    newest_view = Some(state_update.view);
                 }
                 _ = retry.tick() => {
+                    // Make `announce` check again, in case its last write was lost.
                     self.announced_revision = 0;
                     if let Some(view) = newest_view.as_ref().filter(|_| self.ports_busy.is_some()) {
                         self.update_proxy(view).await;
@@ -202,16 +208,16 @@ impl IngressServer {
     /// Gives the proxy the newest state, and starts or stops the proxy.
     async fn update_proxy(&mut self, view: &View) {
         let mut sources = self.sources.clone().lock_owned().await;
-        // A cluster without Ingresses needs no other thread.
+        // Without any Ingress, there is nothing to build, so no thread is started.
         if sources.is_empty() {
             return self.stop_proxy();
         }
-        let own_view = view.clone();
+        let job_view = view.clone();
         #[expect(
             clippy::disallowed_methods,
             reason = "no simulation has an Ingress, and users' Ingresses may need seconds"
         )]
-        let built = tokio::task::spawn_blocking(move || sources.build(&own_view)).await;
+        let built = tokio::task::spawn_blocking(move || sources.build(&job_view)).await;
         let Ok(built) = built else {
             return tracing::error!("Ingresses cannot be read; the previous routes stay in use");
         };
@@ -240,7 +246,8 @@ impl IngressServer {
                 .expect("each option has at least one address");
             match first {
                 (_, Ok(listener)) => Ok(listener),
-                // The second address is the IPv4 fallback for machines without IPv6. The first error is more useful.
+                // The second address is the IPv4 fallback for machines without IPv6. If it fails too, report the first
+                // address's error, which is more useful.
                 (address, Err(error)) => {
                     let fallback = attempts.find_map(|(_, listener)| listener.ok());
                     fallback.ok_or_else(|| format!("{address}: {error}"))
@@ -255,7 +262,7 @@ impl IngressServer {
         let settings = Settings {
             threads: threads.min(THREADS_MAX),
             connections_max: self.connections_max,
-            guard,
+            catch_panics,
             observer: Arc::new(self.deps.metrics.clone()),
         };
         let started = listeners.and_then(|listeners| {
@@ -278,16 +285,15 @@ impl IngressServer {
         if self.ports_busy.is_some_and(|(_, is_reported)| is_reported) {
             return;
         }
-        let own_meta = self.own_node(view);
+        let own_meta = self.own_node_metadata(view);
         let host = own_meta.as_ref().and_then(host_of);
-        let others = view.range("nodes/");
-        let mut others =
-            others.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
-        if others
-            .any(|node: NodeMetadata| serves(&node.metadata) && host_of(&node.metadata) == host)
-        {
-            // Restart the wait. When the serving node exits, its successor then has the full delay to bind the ports
-            // and to announce that it serves Ingresses.
+        let nodes = view.range("nodes/");
+        let mut nodes = nodes.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
+        if nodes.any(|node: NodeMetadata| {
+            serves_ingresses(&node.metadata) && host_of(&node.metadata) == host
+        }) {
+            // Restart the wait. When the serving node exits, the node that takes over has the full delay to bind the
+            // ports and to announce that it serves Ingresses.
             self.ports_busy = Some((Instant::now(), false));
             return;
         }
@@ -303,46 +309,49 @@ impl IngressServer {
         if let Some(meta) = own_meta {
             let message =
                 format!("Ingresses are not served on this node: cannot listen at {reason}");
-            self.write_event("Node", "v1", &meta, "IngressPortTaken", &message);
+            self.write_warning_event("Node", "v1", &meta, "IngressPortTaken", &message);
         }
     }
 
     /// Records in this node's Node object whether it serves Ingresses, if the stored value differs.
     fn announce(&mut self, view: &View) {
-        let key = format!("nodes//{}", self.deps.node.1);
+        let key = format!("nodes//{}", self.deps.node_name);
         let revision = view.get(&key).map_or(0, |record| record.mod_revision);
         if revision == self.announced_revision {
             return;
         }
         self.announced_revision = revision;
-        let Some(meta) = self.own_node(view) else {
+        let Some(meta) = self.own_node_metadata(view) else {
             return;
         };
-        let id = self.deps.node.0.to_string();
+        let id = self.deps.incarnation.to_string();
         let get = |name: &str| meta.annotations.as_ref()?.get(name);
         // Another process may have taken over this node's name, or this process may not be registered yet.
-        if get(INCARNATION) != Some(&id) || serves(&meta) == self.proxy.is_some() {
+        if get(INCARNATION) != Some(&id) || serves_ingresses(&meta) == self.proxy.is_some() {
             return;
         }
+        // Without a proxy, the value is null, which removes the annotation.
         let value = self.proxy.as_ref().map(|_| id);
         let patch = json!({"metadata": {"annotations": {SERVES_INGRESS: value}}});
-        let key = ObjectKey::new("", &self.deps.node.1);
+        let key = ObjectKey::new("", &self.deps.node_name);
         self.write(WRITER.patch::<Node>(&key, patch));
     }
 
-    fn own_node(&self, view: &View) -> Option<ObjectMeta> {
-        let record = view.get(&format!("nodes//{}", self.deps.node.1))?;
+    fn own_node_metadata(&self, view: &View) -> Option<ObjectMeta> {
+        let record = view.get(&format!("nodes//{}", self.deps.node_name))?;
         let node: NodeMetadata = serde_json::from_slice(&record.value).ok()?;
         Some(node.metadata)
     }
 
     /// Writes an Event for each unusable Secret. Only the leader does so, because all nodes see the same Secrets.
-    async fn report_unusable_secrets(&mut self, unusable: &[Unusable]) {
+    async fn report_unusable_secrets(&mut self, unusable: &[UnusableSecret]) {
         let leads = {
-            let known = self.deps.known.borrow();
-            known.as_ref().is_some_and(|known| known.soft_state.leads)
+            let cluster_view = self.deps.cluster_view.borrow();
+            cluster_view
+                .as_ref()
+                .is_some_and(|cluster_view| cluster_view.soft_state.leads)
         };
-        for Unusable {
+        for UnusableSecret {
             secret,
             ingress,
             reason,
@@ -354,7 +363,7 @@ impl IngressServer {
             let Some(object) = self.sources.lock().await.ingress(ingress) else {
                 continue;
             };
-            self.write_event(
+            self.write_warning_event(
                 "Ingress",
                 "networking.k8s.io/v1",
                 &object.metadata,
@@ -364,17 +373,17 @@ impl IngressServer {
         }
     }
 
-    fn write_event(
+    fn write_warning_event(
         &mut self,
         kind: &'static str,
-        version: &str,
+        api_version: &str,
         meta: &ObjectMeta,
         reason: &str,
         message: &str,
     ) {
         let source = EventSource {
             component: COMPONENT,
-            api_version: version,
+            api_version,
             kind,
             meta,
         };
@@ -397,7 +406,7 @@ fn host_of(meta: &ObjectMeta) -> Option<String> {
         metadata: meta.clone(),
         ..Node::default()
     };
-    let (_, contact) = super::protocol::registration::registered(&node)?;
+    let (_, contact) = super::protocol::registration::read_registration(&node)?;
     let (host, _) = contact.address.rsplit_once(':')?;
     Some(host.to_owned())
 }

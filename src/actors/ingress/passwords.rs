@@ -7,7 +7,7 @@ use k8s_openapi::ByteString;
 use kagero_ingress::Users;
 use serde::Deserialize;
 
-use super::annotations::Passwords;
+use super::annotations::BasicAuthSettings;
 use super::routes::REASON_BYTES_MAX;
 use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
@@ -25,16 +25,16 @@ struct SecretData {
 }
 
 /// An Ingress's namespace and its password settings.
-type ListKey = (String, Passwords);
+type ListKey = (String, BasicAuthSettings);
 /// The users of an Ingress, or the reason why they cannot be read.
 pub(super) type UsersResult = Result<Arc<Users>, String>;
 
 /// The users of all Ingresses. Each entry has the revision of its Secret (0 if the Secret does not exist).
 #[derive(Default)]
 pub(super) struct UserLists {
-    /// The users in each Secret. The `bool` is [`Passwords::has_key_per_user`].
+    /// The users in each Secret. The `bool` is [`BasicAuthSettings::has_key_per_user`].
     parsed: BTreeMap<(ObjectKey, bool), (Revision, UsersResult)>,
-    /// The same users, with the realms of the Ingresses.
+    /// The same users for each Ingress's settings, combined with its realm (the text in the browser's password dialog).
     lists: BTreeMap<ListKey, (Revision, UsersResult)>,
 }
 
@@ -42,7 +42,8 @@ impl UserLists {
     /// Whether one of these Secrets was read, and has changed since then.
     pub(super) fn have_changed(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
         secrets.iter().any(|secret| {
-            let entries = [false, true].map(|format| self.parsed.get(&(secret.clone(), format)));
+            let entries = [false, true]
+                .map(|has_key_per_user| self.parsed.get(&(secret.clone(), has_key_per_user)));
             let mut entries = entries.into_iter().flatten();
             entries.any(|(revision_read, _)| *revision_read != revision(view, secret))
         })
@@ -50,9 +51,9 @@ impl UserLists {
 
     /// Reads the user lists that are needed now, and drops all others.
     pub(super) fn read(&mut self, view: &View, list_keys: impl Iterator<Item = ListKey>) {
-        let mut old = std::mem::take(self);
+        let mut previous = std::mem::take(self);
         for list_key in list_keys {
-            let secret = match secret(&list_key) {
+            let secret = match secret_key(&list_key) {
                 Ok(secret) => secret,
                 Err(reason) => {
                     self.lists.insert(list_key, (0, Err(reason)));
@@ -63,21 +64,21 @@ impl UserLists {
             let is_current = |entry: &(Revision, UsersResult)| entry.0 == current_revision;
             let parsed = self.parsed.entry((secret, list_key.1.has_key_per_user));
             let (_, users) = parsed.or_insert_with_key(|key| {
-                let cached = old.parsed.remove(key).filter(is_current);
-                cached.unwrap_or_else(|| (current_revision, load(view, &key.0, key.1)))
+                let cached = previous.parsed.remove(key).filter(is_current);
+                cached.unwrap_or_else(|| (current_revision, load_users(view, &key.0, key.1)))
             });
             self.lists.entry(list_key).or_insert_with_key(|key| {
                 let with_realm = |users: Arc<Users>| users.with_realm(&key.1.realm).map(Arc::new);
-                let cached = old.lists.remove(key).filter(is_current);
+                let cached = previous.lists.remove(key).filter(is_current);
                 cached.unwrap_or_else(|| (current_revision, users.clone().and_then(with_realm)))
             });
         }
     }
 
     /// Returns the users that [`Self::read`] has loaded for these settings.
-    pub(super) fn get(&self, namespace: &str, passwords: &Passwords) -> UsersResult {
-        let found = self.lists.get(&(namespace.to_owned(), passwords.clone()));
-        found.map_or_else(
+    pub(super) fn get(&self, namespace: &str, passwords: &BasicAuthSettings) -> UsersResult {
+        let entry = self.lists.get(&(namespace.to_owned(), passwords.clone()));
+        entry.map_or_else(
             || Err("not read yet".to_owned()),
             |(_, users)| users.clone(),
         )
@@ -85,7 +86,7 @@ impl UserLists {
 }
 
 /// The Secret's key. As in ingress-nginx, an Ingress may not use a Secret of another namespace.
-fn secret((namespace, passwords): &ListKey) -> Result<ObjectKey, String> {
+fn secret_key((namespace, passwords): &ListKey) -> Result<ObjectKey, String> {
     let namespace_prefix = format!("{namespace}/");
     let name = passwords
         .secret
@@ -100,8 +101,8 @@ fn secret((namespace, passwords): &ListKey) -> Result<ObjectKey, String> {
     Ok(ObjectKey::new(namespace, name))
 }
 
-/// Reads the users in a Secret. Their realm is empty.
-fn load(view: &View, secret: &ObjectKey, has_key_per_user: bool) -> UsersResult {
+/// Reads the users in a Secret. The realm is left empty here, and is added for each Ingress later.
+fn load_users(view: &View, secret: &ObjectKey, has_key_per_user: bool) -> UsersResult {
     let secret_error =
         |reason: String| without_middle(format!("Secret {secret}: {reason}"), REASON_BYTES_MAX);
     let record = view.get(&store_key(secret));
@@ -136,31 +137,33 @@ mod tests {
     #[test]
     fn users_are_read_only_from_a_secret_in_the_same_namespace() {
         let (mut store, mut lists) = (Store::new(), UserLists::default());
-        let settings = |secret: &str, has_key_per_user| Passwords {
+        let settings = |secret: &str, has_key_per_user| BasicAuthSettings {
             secret: secret.to_owned(),
             has_key_per_user,
             realm: "r".to_owned(),
         };
-        let all = [
+        let all_settings = [
             settings("users", false),
             settings("a/users", true),
             settings("b/users", false),
             settings("", false),
         ];
+        // Returns whether the Secret has changed, and the error for each of the settings (empty if there is none).
         let mut refresh = |store: &Store| {
             let changed = lists.have_changed(&store.view(), &[ObjectKey::new("a", "users")].into());
             lists.read(
                 &store.view(),
-                all.iter()
+                all_settings
+                    .iter()
                     .map(|passwords| ("a".to_owned(), passwords.clone())),
             );
-            let found = all
+            let errors = all_settings
                 .iter()
                 .map(|passwords| lists.get("a", passwords).err().unwrap_or_default());
-            (changed, found.collect::<Vec<_>>())
+            (changed, errors.collect::<Vec<_>>())
         };
         let missing = "there is no Secret a/users";
-        let others = [
+        let settings_errors = [
             "Secret b/users is in another namespace",
             "the annotation auth-secret is missing",
         ];
@@ -168,7 +171,7 @@ mod tests {
             refresh(&store),
             (
                 false,
-                [&[missing, missing][..], &others[..]]
+                [&[missing, missing][..], &settings_errors[..]]
                     .concat()
                     .iter()
                     .map(ToString::to_string)
@@ -179,11 +182,11 @@ mod tests {
         // password has an unknown format.
         let secret = json!({"data": {"auth": "bWU6e1NIQX01ZW42RzZNZXpScm9UM1hLcWtkUE9tWS9CZlE9"}});
         write(&mut store, "secrets/a/users", Some(&secret.to_string()));
-        let (changed, found) = refresh(&store);
-        assert!(changed && found[0].is_empty(), "{found:?}");
+        let (changed, errors) = refresh(&store);
+        assert!(changed && errors[0].is_empty(), "{errors:?}");
         assert!(
-            found[1].contains("Secret a/users: the password of auth"),
-            "{found:?}"
+            errors[1].contains("Secret a/users: the password of auth"),
+            "{errors:?}"
         );
         assert!(!refresh(&store).0);
     }
@@ -191,7 +194,7 @@ mod tests {
     #[test]
     fn a_secret_is_parsed_once_for_all_realms() {
         let list_key = |realm: u8| {
-            let passwords = Passwords {
+            let passwords = BasicAuthSettings {
                 secret: "users".to_owned(),
                 has_key_per_user: false,
                 realm: realm.to_string(),

@@ -14,45 +14,46 @@ use kagero_ingress::{
     is_remote_address,
 };
 
-use super::annotations::{self, AnnotationSettings, Passwords, Tls};
+use super::annotations::{self, AnnotationSettings, BasicAuthSettings, HttpsRedirect};
 use super::passwords::UsersResult;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
-use crate::resource::cache::SERVICE_NAME;
+use crate::resource::cache::SERVICE_NAME_LABEL;
 use crate::resource::limits::without_middle;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest reason why an Ingress is closed, in bytes. The reason may quote a user's text, and each path has a copy.
+/// The longest reason why an Ingress is closed (refuses all requests), in bytes. The reason may quote a user's text,
+/// and each path has a copy.
 pub(super) const REASON_BYTES_MAX: usize = 512;
-/// The number of endpoints in the lists of all Service ports together. They take about 60 MB. Without a limit, one
-/// EndpointSlice of 30 KB with 100 ports would take 6 MB.
+/// The limit for the number of endpoints in the lists of all Service ports together. That many take about 60 MB.
+/// Without a limit, one EndpointSlice of 30 KB with 100 ports would take 6 MB.
 const ALL_ENDPOINTS_MAX: usize = 1_000_000;
 /// The number of endpoints that each further Service port gets after [`ALL_ENDPOINTS_MAX`] is reached.
 const PORT_ENDPOINTS_MIN: usize = 16;
 
 /// Looks up Services, their endpoints, and the users for basic authentication.
-pub(super) trait Services {
+pub(super) trait ObjectLookup {
     /// A Service.
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
     /// The EndpointSlices of a Service.
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>>;
     /// The users for an Ingress in this namespace with these password settings.
-    fn users(&self, namespace: &str, passwords: &Passwords) -> UsersResult;
+    fn users(&self, namespace: &str, passwords: &BasicAuthSettings) -> UsersResult;
 }
 
 /// The name of the Service that an EndpointSlice belongs to.
 pub(super) fn service_of(slice: &EndpointSlice) -> Option<&str> {
-    let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME)?;
+    let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL)?;
     Some(name)
 }
 
 /// The Services that an Ingress uses: its backends, the Services that `ExternalName` backends point to, and the Service
 /// for external authentication.
-pub(super) fn backends(
+pub(super) fn used_services(
     key: &ObjectKey,
     ingress: &Ingress,
-    services: &dyn Services,
+    lookup: &dyn ObjectLookup,
 ) -> BTreeSet<ObjectKey> {
     let spec = ingress.spec.as_ref();
     let rules = spec
@@ -60,24 +61,24 @@ pub(super) fn backends(
         .into_iter()
         .flatten();
     let paths = rules.flat_map(|rule| rule.http.iter().flat_map(|http| &http.paths));
-    let default = spec.and_then(|spec| spec.default_backend.as_ref());
-    let all = paths.map(|path| &path.backend).chain(default);
-    let names = all.filter_map(|backend| Some(&backend.service.as_ref()?.name));
+    let default_backend = spec.and_then(|spec| spec.default_backend.as_ref());
+    let backends = paths.map(|path| &path.backend).chain(default_backend);
+    let names = backends.filter_map(|backend| Some(&backend.service.as_ref()?.name));
     let mut service_keys: BTreeSet<_> = names
         .map(|name| ObjectKey::new(&key.namespace, name))
         .collect();
-    let aliases = service_keys.iter().filter_map(|service| {
-        let service = services.service(service)?;
+    let external_name_targets = service_keys.iter().filter_map(|service| {
+        let service = lookup.service(service)?;
         service_of_dns_name(service.spec.as_ref()?.external_name.as_ref()?)
     });
-    let aliases: Vec<_> = aliases.collect();
-    service_keys.extend(aliases);
+    let external_name_targets: Vec<_> = external_name_targets.collect();
+    service_keys.extend(external_name_targets);
     let external_auth = annotations::read(ingress.metadata.annotations.as_ref()).external_auth;
-    let external_auth = external_auth.and_then(|external_auth| {
+    let auth_service = external_auth.and_then(|external_auth| {
         let (_, rest) = external_auth.url.split_once("://")?;
         service_of_dns_name(rest.split(['/', ':', '?']).next()?)
     });
-    service_keys.extend(external_auth);
+    service_keys.extend(auth_service);
     service_keys
 }
 
@@ -107,24 +108,24 @@ type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 
 /// The proxy rules of all Ingresses.
 pub(super) struct Rules<'a> {
-    services: &'a dyn Services,
-    paths: Vec<Rule>,
-    defaults: Vec<Rule>,
+    lookup: &'a dyn ObjectLookup,
+    path_rules: Vec<Rule>,
+    default_backend_rules: Vec<Rule>,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
-    /// What is left of [`ALL_ENDPOINTS_MAX`].
-    free_endpoints: Cell<usize>,
+    /// How many more endpoints may be listed before [`ALL_ENDPOINTS_MAX`] is reached.
+    endpoint_budget: Cell<usize>,
 }
 
 impl<'a> Rules<'a> {
     /// Creates an empty set of rules.
-    pub(super) fn new(services: &'a dyn Services) -> Self {
+    pub(super) fn new(lookup: &'a dyn ObjectLookup) -> Self {
         Self {
-            services,
-            paths: Vec::new(),
-            defaults: Vec::new(),
+            lookup,
+            path_rules: Vec::new(),
+            default_backend_rules: Vec::new(),
             endpoints: RefCell::default(),
-            free_endpoints: Cell::new(ALL_ENDPOINTS_MAX),
+            endpoint_budget: Cell::new(ALL_ENDPOINTS_MAX),
         }
     }
 
@@ -132,8 +133,8 @@ impl<'a> Rules<'a> {
     pub(super) fn into_rules(mut self) -> Vec<Rule> {
         // Among equally specific rules, the first one wins. So default backends go last, and get only the requests that
         // no other rule matches.
-        self.paths.append(&mut self.defaults);
-        self.paths
+        self.path_rules.append(&mut self.default_backend_rules);
+        self.path_rules
     }
 
     /// Adds the rules of an Ingress.
@@ -156,11 +157,12 @@ impl<'a> Rules<'a> {
             .flat_map(|tls| tls.hosts.iter().flatten())
             .map(|host| host.to_ascii_lowercase())
             .collect();
-        let needs_tls = |host: &str| match settings.tls {
-            Tls::Optional => false,
-            Tls::Redirect => tls_hosts.contains(host),
-            Tls::Force => true,
+        let needs_tls = |host: &str| match settings.https_redirect {
+            HttpsRedirect::Never => false,
+            HttpsRedirect::HostsWithCertificate => tls_hosts.contains(host),
+            HttpsRedirect::Always => true,
         };
+        // The default backend gets a rule for each of these hosts. The empty host matches every host.
         let mut hosts = BTreeSet::from([String::new()]);
         for rule in spec.rules.iter().flatten() {
             let host = rule.host.clone().unwrap_or_default().to_ascii_lowercase();
@@ -168,7 +170,7 @@ impl<'a> Rules<'a> {
                 let route = self.route(key, &path.backend, &settings);
                 let route = access_control.apply_to(route, needs_tls(&host));
                 let (path, rewrite) = path_match(path, &settings);
-                self.paths.push(Rule {
+                self.path_rules.push(Rule {
                     host: host.clone(),
                     path,
                     rewrite,
@@ -183,7 +185,7 @@ impl<'a> Rules<'a> {
         for host in hosts {
             let route = self.route(key, backend, &settings);
             let route = access_control.apply_to(route, needs_tls(&host));
-            self.defaults.push(Rule {
+            self.default_backend_rules.push(Rule {
                 host,
                 path: PathMatch::Prefix("/".to_owned()),
                 rewrite: None,
@@ -199,7 +201,7 @@ impl<'a> Rules<'a> {
         settings: &AnnotationSettings,
     ) -> Result<AccessControl, String> {
         let users = settings.passwords.as_ref();
-        let users = users.map(|passwords| self.services.users(&ingress.namespace, passwords));
+        let users = users.map(|passwords| self.lookup.users(&ingress.namespace, passwords));
         let external_auth = settings.external_auth.as_ref().map(|auth| {
             let server = |scheme: &str, host: &str| self.auth_server_route(scheme, host);
             let external_auth = ExternalAuth::new(
@@ -218,13 +220,13 @@ impl<'a> Rules<'a> {
 
     /// The route to the external authentication server at `host` or `host:port`.
     fn auth_server_route(&self, scheme: &str, host: &str) -> Option<Route> {
-        let (protocol, default) = match scheme {
+        let (protocol, default_port) = match scheme {
             "https" => (Protocol::Https, 443),
             _ => (Protocol::Http, 80),
         };
         let (name, port) = match host.rsplit_once(':') {
             Some((name, port)) => (name, port.parse().ok()?),
-            None => (host, default),
+            None => (host, default_port),
         };
         Some(Route {
             name: host.to_owned(),
@@ -248,7 +250,7 @@ impl<'a> Rules<'a> {
             }
             return Ok([format!("{name}:{port}")].into());
         };
-        let service = self.services.service(&key);
+        let service = self.lookup.service(&key);
         let ports = service
             .as_ref()
             .and_then(|service| service.spec.as_ref()?.ports.as_ref());
@@ -264,9 +266,9 @@ impl<'a> Rules<'a> {
         let mut cache = self.endpoints.borrow_mut();
         let entry = cache.entry((service.clone(), port));
         let compute = |(service, port): &(ObjectKey, String)| {
-            let mut slices = self.services.slices(service);
+            let mut slices = self.lookup.slices(service);
             // A pod appears in one slice per IP family of its Service. Only the first family is used.
-            let object = self.services.service(service);
+            let object = self.lookup.service(service);
             let first_family = object
                 .as_ref()
                 .and_then(|object| object.spec.as_ref()?.ip_families.as_ref()?.first());
@@ -275,9 +277,9 @@ impl<'a> Rules<'a> {
             if slices.iter().any(is_first_family) {
                 slices.retain(is_first_family);
             }
-            let free = self.free_endpoints.get();
-            let found = endpoints(&slices, port, free.max(PORT_ENDPOINTS_MIN));
-            self.free_endpoints.set(free.saturating_sub(found.len()));
+            let budget = self.endpoint_budget.get();
+            let found = endpoint_addresses(&slices, port, budget.max(PORT_ENDPOINTS_MIN));
+            self.endpoint_budget.set(budget.saturating_sub(found.len()));
             found
         };
         entry.or_insert_with_key(compute).clone()
@@ -297,11 +299,11 @@ impl<'a> Rules<'a> {
             body_bytes_max: settings.body_bytes_max,
             allowed_from: settings.allowed_from.clone(),
             denied_from: settings.denied_from.clone(),
-            closed: settings.closed_reason.clone(),
+            closed_reason: settings.closed_reason.clone(),
             ..Route::default()
         };
         if let Err(reason) = self.find_endpoints(ingress, backend, settings, &mut route) {
-            route.closed.get_or_insert(reason);
+            route.closed_reason.get_or_insert(reason);
         }
         route
     }
@@ -319,7 +321,7 @@ impl<'a> Rules<'a> {
             reference.ok_or("this Ingress leads to a resource that is not a Service")?;
         let key = ObjectKey::new(&ingress.namespace, &reference.name);
         route.name = format!("Service {key}");
-        let service = self.services.service(&key);
+        let service = self.lookup.service(&key);
         let spec = service.as_ref().and_then(|service| service.spec.as_ref());
         let spec = spec.ok_or_else(|| format!("there is no {}", route.name))?;
         let backend_port = reference.port.as_ref();
@@ -373,6 +375,7 @@ impl AccessControl {
     }
 }
 
+/// Returns how a path is matched, and the target to which it is rewritten, if any.
 fn path_match(
     path: &HTTPIngressPath,
     settings: &AnnotationSettings,
@@ -381,19 +384,23 @@ fn path_match(
     let text = text.unwrap_or_else(|| "/".to_owned());
     // As in ingress-nginx, a rewrite target that equals the path is ignored. Old manifests often use `/` for both.
     let rewrite = settings.rewrite.clone().filter(|target| *target != text);
-    let matched = match path.path_type.as_str() {
+    let path_match = match path.path_type.as_str() {
         "Exact" => PathMatch::Exact(text),
         _ if rewrite.is_some() || (settings.has_patterns && settings.rewrite.is_none()) => {
             PathMatch::Pattern(text)
         }
         _ => PathMatch::Prefix(text),
     };
-    (matched, rewrite)
+    (path_match, rewrite)
 }
 
 /// The addresses of a port's ready endpoints. If no endpoint is ready, returns the terminating endpoints that still
 /// serve. Returns at most `count_max` addresses.
-fn endpoints(slices: &[Arc<EndpointSlice>], port: &str, count_max: usize) -> Arc<[String]> {
+fn endpoint_addresses(
+    slices: &[Arc<EndpointSlice>],
+    port: &str,
+    count_max: usize,
+) -> Arc<[String]> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
         let ports = slice.ports.iter().flatten();
@@ -421,8 +428,8 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str, count_max: usize) -> Arc
             }
         }
     }
-    let chosen = if ready.is_empty() { terminating } else { ready };
-    chosen.iter().map(ToString::to_string).collect()
+    let addresses = if ready.is_empty() { terminating } else { ready };
+    addresses.iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::actors::replica::News;
+use crate::actors::replica::StateUpdate;
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
@@ -17,9 +17,10 @@ pub(super) fn revision(view: &View, secret: &ObjectKey) -> Revision {
     record.map_or(0, |record| record.mod_revision)
 }
 
-/// The Secrets that were written or deleted in an update. `None` if all of the state is new.
-pub(super) fn changed(news: &News) -> Option<BTreeSet<ObjectKey>> {
-    let keys = news.changes()?.keys();
+/// The Secrets that were written or deleted in an update. `None` if the update replaces the whole state, so that any
+/// Secret may have changed.
+pub(super) fn changed_secrets(state_update: &StateUpdate) -> Option<BTreeSet<ObjectKey>> {
+    let keys = state_update.changes()?.keys();
     let names = keys.filter_map(|key| key.strip_prefix("secrets/")?.split_once('/'));
     let secrets = names.map(|(namespace, name)| ObjectKey::new(namespace, name));
     Some(secrets.collect())

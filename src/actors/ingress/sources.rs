@@ -8,18 +8,19 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kagero_ingress::{CertificateError, State, Table};
 
-use super::certificates::{Secrets, Unusable};
+use super::certificates::{TlsSecretCache, UnusableSecret};
 use super::passwords::{UserLists, UsersResult};
 use super::routes::{self, Rules};
 use super::{acme, annotations, secrets};
-use crate::actors::replica::{News, Objects};
+use crate::actors::replica::{Objects, StateUpdate};
 use crate::actors::services::slices::SliceIndex;
 use crate::resource::ObjectKey;
-use crate::resource::cache::ingresses::is_ours;
+use crate::resource::cache::ingresses::is_served_by_kagero;
 use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use crate::store::{Revision, View};
 
-/// The number of unusable paths that one build logs. There may be thousands, and each build finds them again.
+/// The maximum number of paths with an invalid regular expression that one build logs. There may be thousands, and each
+/// build finds them again.
 const LOGGED_PATHS_MAX: usize = 10;
 
 /// The Ingresses, and the objects that they refer to.
@@ -28,10 +29,11 @@ pub(super) struct Sources {
     classes: Objects<IngressClass>,
     services: Objects<Service>,
     slices: Objects<EndpointSlice>,
+    /// Records which EndpointSlices belong to which Service.
     slice_index: SliceIndex,
     /// The Services that the served Ingresses route to.
     used_services: BTreeSet<ObjectKey>,
-    secrets: Secrets,
+    tls_secrets: TlsSecretCache,
     users: UserLists,
     /// The revision of the ACME challenge responses that the proxy has.
     challenges_revision: Revision,
@@ -46,7 +48,7 @@ impl Sources {
             slices: Objects::new("endpointslices.discovery.k8s.io"),
             slice_index: SliceIndex::default(),
             used_services: BTreeSet::new(),
-            secrets: Secrets::new()?,
+            tls_secrets: TlsSecretCache::new()?,
             users: UserLists::default(),
             challenges_revision: 0,
         })
@@ -62,44 +64,52 @@ impl Sources {
     }
 
     /// Applies the changes of the state. Returns whether they affect the proxy.
-    pub(super) async fn apply_changes(&mut self, news: &News) -> bool {
-        let mut affects_proxy = !self.ingresses.update_yielding(news).await.is_empty();
-        affects_proxy |= !self.classes.update(news).is_empty();
-        let mut services = self.services.update_yielding(news).await;
-        for key in self.slices.update_yielding(news).await {
+    pub(super) async fn apply_changes(&mut self, state_update: &StateUpdate) -> bool {
+        let mut affects_proxy = !self
+            .ingresses
+            .update_yielding(state_update)
+            .await
+            .is_empty();
+        affects_proxy |= !self.classes.update(state_update).is_empty();
+        let mut changed_services = self.services.update_yielding(state_update).await;
+        for key in self.slices.update_yielding(state_update).await {
             let slice = self.slices.get(&key);
             let service = slice.and_then(|slice| routes::service_of(slice));
-            services.extend(self.slice_index.assign(&key, service));
+            changed_services.extend(self.slice_index.assign(&key, service));
         }
         // Ingresses may name a million Secrets, so only the changed Secrets are looked up.
-        let Some(secrets) = secrets::changed(news) else {
+        let Some(changed_secrets) = secrets::changed_secrets(state_update) else {
             return true;
         };
         affects_proxy
-            || self.secrets.have_changed(&news.view, &secrets)
-            || self.users.have_changed(&news.view, &secrets)
-            || acme::challenges_revision(&news.view) != self.challenges_revision
-            || !self.used_services.is_disjoint(&services)
+            || self
+                .tls_secrets
+                .have_changed(&state_update.view, &changed_secrets)
+            || self
+                .users
+                .have_changed(&state_update.view, &changed_secrets)
+            || acme::challenges_revision(&state_update.view) != self.challenges_revision
+            || !self.used_services.is_disjoint(&changed_services)
     }
 
     /// Builds the proxy's state, and lists the Secrets that were newly found to be unusable. `None` if Kagero serves no
     /// Ingress. This may take seconds, so it must not run on the node's thread.
-    pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<Unusable>)> {
+    pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<UnusableSecret>)> {
         let classes = &self.classes;
         let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
-        let served = self
+        let served_ingresses = self
             .ingresses
             .iter()
-            .filter(|(_, ingress)| is_ours(ingress, find_class));
-        let served: Vec<_> = served.collect();
-        let password_settings = served.iter().filter_map(|(key, ingress)| {
+            .filter(|(_, ingress)| is_served_by_kagero(ingress, find_class));
+        let served_ingresses: Vec<_> = served_ingresses.collect();
+        let password_settings = served_ingresses.iter().filter_map(|(key, ingress)| {
             let settings = annotations::read(ingress.metadata.annotations.as_ref());
             Some((key.namespace.clone(), settings.passwords?))
         });
         self.users.read(view, password_settings);
         let (mut rules, mut used_services) = (Rules::new(&*self), BTreeSet::new());
-        for (key, ingress) in routes::oldest_first(served.clone()) {
-            used_services.extend(routes::backends(key, ingress, &*self));
+        for (key, ingress) in routes::oldest_first(served_ingresses.clone()) {
+            used_services.extend(routes::used_services(key, ingress, &*self));
             rules.add(key, ingress);
         }
         let (table, invalid_patterns) = Table::new(rules.into_rules());
@@ -113,29 +123,31 @@ impl Sources {
         }
         let (revision, challenges) = acme::challenges(view);
         self.challenges_revision = revision;
-        let (certificates, unusable) = self.secrets.certificates(view, served.iter().copied());
+        let (certificates, unusable) = self
+            .tls_secrets
+            .certificates(view, served_ingresses.iter().copied());
         let state = State {
             table,
             certificates,
             challenges,
         };
-        (!served.is_empty()).then_some((state, unusable))
+        (!served_ingresses.is_empty()).then_some((state, unusable))
     }
 }
 
-impl routes::Services for Sources {
+impl routes::ObjectLookup for Sources {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
         self.services.get(key).cloned()
     }
 
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
-        let slices = self.slice_index.of(key);
+        let slices = self.slice_index.slices_for(key);
         slices
             .filter_map(|slice| self.slices.get(slice).cloned())
             .collect()
     }
 
-    fn users(&self, namespace: &str, passwords: &annotations::Passwords) -> UsersResult {
+    fn users(&self, namespace: &str, passwords: &annotations::BasicAuthSettings) -> UsersResult {
         self.users.get(namespace, passwords)
     }
 }

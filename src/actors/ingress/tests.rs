@@ -38,7 +38,7 @@ impl Handler<Submit> for Writes {
 
 struct TestNode {
     store: Store,
-    known: watch::Sender<Option<ClusterView>>,
+    cluster_view: watch::Sender<Option<ClusterView>>,
     http: SocketAddr,
     writes: mpsc::UnboundedReceiver<Request>,
 }
@@ -50,11 +50,12 @@ async fn free_port() -> SocketAddr {
 
 impl TestNode {
     async fn start(http: SocketAddr) -> Self {
-        let (known, reader) = watch::channel(None);
+        let (cluster_view, receiver) = watch::channel(None);
         let (sender, writes) = mpsc::unbounded_channel();
         let deps = Dependencies {
-            node: (PeerId(10), "n1".to_owned()),
-            known: reader,
+            incarnation: PeerId(10),
+            node_name: "n1".to_owned(),
+            cluster_view: receiver,
             submit: Writes(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
@@ -68,7 +69,7 @@ impl TestNode {
         start(options, &deps, None, 1 << 30);
         Self {
             store: Store::new(),
-            known,
+            cluster_view,
             http,
             writes,
         }
@@ -79,10 +80,11 @@ impl TestNode {
         let value = value.map(Value::to_string);
         store::write(&mut self.store, key, value.as_deref());
         let published = store::published(&self.store, PeerId(10), Role::Leader);
-        self.known.send_replace(Some(published));
+        self.cluster_view.send_replace(Some(published));
     }
 
-    /// Adds a Service `web` with this endpoint, and an Ingress that routes to the Service.
+    /// Adds a Service `web` with this endpoint, and an Ingress that routes to the Service. The Ingress names the TLS
+    /// Secret `broken`.
     fn add_ingress(&mut self, endpoint: SocketAddr) {
         let ports = json!([{"port": 80}]);
         let service = json!({"metadata": {"name": "web"}, "spec": {"ports": ports}});
@@ -98,14 +100,14 @@ impl TestNode {
         let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
         let tls = json!([{"secretName": "broken"}]);
         let ingress = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": {"defaultBackend": backend, "tls": tls}});
-        self.set(INGRESS, Some(&ingress));
+        self.set(INGRESS_KEY, Some(&ingress));
     }
 
     /// Repeats a request until the response contains this text.
     async fn wait_for_response(&self, text: &str) {
         loop {
-            let answer = get(self.http).await.unwrap_or_default();
-            if answer.contains(text) {
+            let response = get(self.http).await.unwrap_or_default();
+            if response.contains(text) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -113,27 +115,27 @@ impl TestNode {
     }
 }
 
-const INGRESS: &str = "ingresses.networking.k8s.io/default/web";
+const INGRESS_KEY: &str = "ingresses.networking.k8s.io/default/web";
 
 async fn get(address: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream
         .write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
         .await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
 }
 
 /// Starts a web server that always responds with this text.
-async fn backend(text: &'static str) -> SocketAddr {
+async fn start_backend(text: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.read(&mut [0; 1_000]).await;
-            let answer = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{text}");
-            let _ = stream.write_all(answer.as_bytes()).await;
+            let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{text}");
+            let _ = stream.write_all(response.as_bytes()).await;
         }
     });
     address
@@ -152,32 +154,33 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
         "the port should be free while there is no Ingress"
     );
 
-    node.add_ingress(backend("first").await);
+    node.add_ingress(start_backend("first").await);
     node.wait_for_response("first").await;
-    node.add_ingress(backend("second").await);
+    node.add_ingress(start_backend("second").await);
     node.wait_for_response("second").await;
-    let (mut has_event, mut announced) = (false, false);
-    while !(has_event && announced) {
+    let (mut has_event, mut has_announced) = (false, false);
+    while !(has_event && has_announced) {
         let write = node.writes.recv().await.unwrap();
         match write.verb {
             Verb::Create(event) => has_event |= event["reason"] == "BadCertificate",
             Verb::Patch(_, patch) => {
                 let serves = &patch["metadata"]["annotations"][SERVES_INGRESS];
-                announced |= *serves == PeerId(10).to_string();
+                has_announced |= *serves == PeerId(10).to_string();
             }
             other => panic!("{other:?}"),
         }
     }
-    node.set(INGRESS, None);
+    node.set(INGRESS_KEY, None);
+    // Wait until the server has released the port.
     while get(node.http).await.is_ok() {}
 }
 
 #[actix::test]
 async fn the_server_binds_a_busy_port_once_it_becomes_free() {
-    let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut node = TestNode::start(other.local_addr().unwrap()).await;
-    node.add_ingress(backend("mine").await);
+    let other_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut node = TestNode::start(other_listener.local_addr().unwrap()).await;
+    node.add_ingress(start_backend("mine").await);
     tokio::time::sleep(Duration::from_millis(100)).await;
-    drop(other);
+    drop(other_listener);
     node.wait_for_response("mine").await;
 }

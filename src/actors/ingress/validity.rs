@@ -4,41 +4,46 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
+const SEQUENCE_TAG: u8 = 0x30;
+const VERSION_TAG: u8 = 0xa0;
+const UTC_TIME_TAG: u8 = 0x17;
 
 /// The start and end of the validity of a DER certificate; `None` if it cannot be parsed.
 pub(super) fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
     let (_, certificate, _) = split_element(certificate)?;
-    let (_, signed, _) = split_element(certificate)?;
-    let (tag, _, after_version) = split_element(signed)?;
-    let rest = if tag == VERSION {
+    let (_, signed_part, _) = split_element(certificate)?;
+    // The version is optional.
+    let (tag, _, after_version) = split_element(signed_part)?;
+    let rest = if tag == VERSION_TAG {
         after_version
     } else {
-        signed
+        signed_part
     };
     let (_, _, rest) = split_element(rest)?; // serial number
     let (_, _, rest) = split_element(rest)?; // algorithm
     let (_, _, rest) = split_element(rest)?; // issuer
     let (tag, validity, _) = split_element(rest)?;
-    let (not_before_tag, not_before, rest) = split_element(validity).filter(|_| tag == SEQUENCE)?;
+    let (not_before_tag, not_before, rest) =
+        split_element(validity).filter(|_| tag == SEQUENCE_TAG)?;
     let (not_after_tag, not_after, _) = split_element(rest)?;
     Some((
-        time(not_before_tag, not_before)?,
-        time(not_after_tag, not_after)?,
+        parse_time(not_before_tag, not_before)?,
+        parse_time(not_after_tag, not_after)?,
     ))
 }
 
 /// Splits off the first DER element. Returns its tag, its content, and the remaining bytes.
 fn split_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
-    let (&first, rest) = rest.split_first()?;
-    let (length, rest) = if first < 0x80 {
-        (usize::from(first), rest)
+    // A first byte below 0x80 is the length itself. Otherwise its low 7 bits say how many bytes hold the length.
+    let (&first_byte, rest) = rest.split_first()?;
+    let (length, rest) = if first_byte < 0x80 {
+        (usize::from(first_byte), rest)
     } else {
-        let digits = usize::from(first & 0x7f);
-        let (length, rest) = rest.split_at_checked(digits).filter(|_| digits <= 4)?;
+        let length_bytes = usize::from(first_byte & 0x7f);
+        let (length, rest) = rest
+            .split_at_checked(length_bytes)
+            .filter(|_| length_bytes <= 4)?;
         let length = length
             .iter()
             .fold(0, |length, byte| length << 8 | usize::from(*byte));
@@ -49,9 +54,9 @@ fn split_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 }
 
 /// Parses a time in the format `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.
-fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
+fn parse_time(tag: u8, text: &[u8]) -> Option<Timestamp> {
     let text = std::str::from_utf8(text).ok()?;
-    let text = if tag == UTC_TIME {
+    let text = if tag == UTC_TIME_TAG {
         let century = if text.get(..2)? < "50" { "20" } else { "19" };
         format!("{century}{text}")
     } else {
@@ -70,9 +75,9 @@ mod tests {
         // The certificate has rcgen's default validity. Years before 2050 are encoded with two digits, and later years
         // with four.
         let key = kagero_ingress::self_signed().unwrap();
-        let (first, last) = validity(&key.cert[0]).unwrap();
-        assert_eq!(first.to_string(), "1975-01-01T00:00:00Z");
-        assert_eq!(last.to_string(), "4096-01-01T00:00:00Z");
+        let (not_before, not_after) = validity(&key.cert[0]).unwrap();
+        assert_eq!(not_before.to_string(), "1975-01-01T00:00:00Z");
+        assert_eq!(not_after.to_string(), "4096-01-01T00:00:00Z");
         assert_eq!(validity(b""), None);
         assert_eq!(validity(&key.cert[0][..60]), None);
     }

@@ -6,16 +6,16 @@
 //! binding was lost, and the pod is bound again.
 //!
 //! A pod that was deleted must not be created again when its node reconnects late. `epoch/initial_state.rs`
-//! distinguishes lost pods from deleted pods. Only the process that received a pod can offer the pod for adoption,
+//! distinguishes lost pods from deleted pods. Only the node process that received a pod can offer the pod for adoption,
 //! because no other process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use crate::actors::epoch::initial_state::{KnownPods, revision};
+use crate::actors::epoch::initial_state::{InitialPods, revision};
 use crate::actors::protocol::node_messages::HeldPod;
-use crate::control::{Owner, owner};
+use crate::control::{OwnerState, owner_state};
 use crate::resource::cache::pods;
 use crate::resource::kinds::registry;
 use crate::resource::plan::codec;
@@ -27,7 +27,7 @@ use crate::store::{Compare, Operation, Revision, Transaction};
 /// Annotation of an adopted pod: the epoch that adopted it.
 const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
 
-/// A pod to be written again.
+/// A lost pod that the leader writes to the store again.
 #[derive(Clone, Debug)]
 pub(super) struct Adoption {
     /// The pod's namespace and name.
@@ -58,9 +58,10 @@ pub(super) fn adoptions(
     node: &str,
     epoch: u64,
     held: &[HeldPod],
-    known: &KnownPods,
+    initial_pods: &InitialPods,
 ) -> Vec<Adoption> {
-    let try_adoption = |held: &HeldPod| match adoption(cache, node, epoch, held, known) {
+    let try_adoption = |held: &HeldPod| match plan_adoption(cache, node, epoch, held, initial_pods)
+    {
         Ok(adoption) => adoption,
         Err(error) => {
             tracing::error!(node, uid = held.uid, %error, "a pod that a node holds cannot be read");
@@ -70,25 +71,25 @@ pub(super) fn adoptions(
     held.iter().filter_map(try_adoption).collect()
 }
 
-fn adoption(
+fn plan_adoption(
     cache: &Cache,
     node: &str,
     epoch: u64,
     held: &HeldPod,
-    known: &KnownPods,
+    initial_pods: &InitialPods,
 ) -> Result<Option<Adoption>, serde_json::Error> {
-    let assigned: Pod = serde_json::from_slice(&held.pod)?;
+    let reported_pod: Pod = serde_json::from_slice(&held.pod)?;
     let status: PodStatus = serde_json::from_slice(&held.status)?;
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let (namespace, name) = (
-        text(&assigned.metadata.namespace),
-        text(&assigned.metadata.name),
+        text(&reported_pod.metadata.namespace),
+        text(&reported_pod.metadata.name),
     );
     let key = ObjectKey::new(namespace, name);
     let is_same_pod = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&held.uid);
-    if !is_same_pod(&assigned)
-        || pods::node_name(&assigned) != Some(node)
-        || pods::is_terminating(&assigned)
+    if !is_same_pod(&reported_pod)
+        || pods::node_name(&reported_pod) != Some(node)
+        || pods::is_terminating(&reported_pod)
     {
         return Ok(None);
     }
@@ -96,7 +97,7 @@ fn adoption(
     let mut pod = match stored {
         // Only its binding was lost.
         Some(stored) if !pods::is_bound(stored) => (**stored).clone(),
-        None if known.was_lost(&held.uid, &assigned) => assigned,
+        None if initial_pods.was_lost(&held.uid, &reported_pod) => reported_pod,
         Some(_) | None => return Ok(None),
     };
     pod.status = Some(status);
@@ -107,11 +108,18 @@ fn adoption(
     annotations.insert(ADOPTED_ANNOTATION.to_owned(), epoch.to_string());
     pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
     remove_dead_owners(cache, &key.namespace, &mut pod);
-    let expected = stored.map_or(0, |stored| revision(stored));
+    let expected_revision = stored.map_or(0, |stored| revision(stored));
     let mut object = serde_json::to_value(&pod)?;
-    carrier::unpack(&mut object);
+    // In a `Pod`, placeholders stand for `podCertificate` volume sources. The stored object needs the real sources.
+    carrier::restore_sources(&mut object);
     Ok(Some(Adoption {
-        transaction: put_if_unchanged("pods", Some(&key.namespace), &key.name, &object, expected),
+        transaction: put_if_unchanged(
+            "pods",
+            Some(&key.namespace),
+            &key.name,
+            &object,
+            expected_revision,
+        ),
         lost: if stored.is_some() {
             "binding"
         } else {
@@ -123,7 +131,7 @@ fn adoption(
 }
 
 /// The writes that create the namespaces of these pods, if they are missing too.
-pub(super) fn namespaces(
+pub(super) fn missing_namespace_writes(
     cache: &Cache,
     adoptions: &[Adoption],
     now: &str,
@@ -133,7 +141,7 @@ pub(super) fn namespaces(
     missing.sort_unstable();
     missing.dedup();
     missing.retain(|name| cache.get::<Namespace>(&ObjectKey::new("", *name)).is_none());
-    let mut namespace = |name: &str| {
+    let mut create_namespace = |name: &str| {
         let object = json!({
             "apiVersion": "v1",
             "kind": "Namespace",
@@ -148,32 +156,32 @@ pub(super) fn namespaces(
         });
         put_if_unchanged("namespaces", None, name, &object, 0)
     };
-    missing.into_iter().map(&mut namespace).collect()
+    missing.into_iter().map(&mut create_namespace).collect()
 }
 
 /// Removes references to owners that are gone. Otherwise garbage collection would delete a pod whose owners are all
 /// gone.
 fn remove_dead_owners(cache: &Cache, namespace: &str, pod: &mut Pod) {
     let mut references = pod.metadata.owner_references.take().unwrap_or_default();
-    references.retain(|reference| owner(cache, namespace, reference) != Owner::Gone);
+    references.retain(|reference| owner_state(cache, namespace, reference) != OwnerState::Gone);
     pod.metadata.owner_references = (!references.is_empty()).then_some(references);
 }
 
 /// Writes an object as it is, including its UID. The write succeeds only if the key's modification revision is
-/// `expected`. An `expected` of 0 means that the key must not exist.
+/// `expected_revision`. An `expected_revision` of 0 means that the key must not exist.
 fn put_if_unchanged(
     plural: &str,
     namespace: Option<&str>,
     name: &str,
     object: &Value,
-    expected: Revision,
+    expected_revision: Revision,
 ) -> Transaction {
     let kind = registry::find("", "v1", plural).expect("the kind is registered");
     let key = kind.key(namespace, name);
     Transaction {
         compare: vec![Compare {
             key: key.clone(),
-            mod_revision: expected,
+            mod_revision: expected_revision,
         }],
         operations: vec![Operation::Put {
             key,
@@ -194,7 +202,7 @@ mod tests {
     const LAST_KEPT_REVISION: Revision = 10;
 
     /// A pod as its node received it, at a revision that did not survive into the next epoch.
-    fn pod(name: &str, owner: Option<&str>) -> Value {
+    fn pod(name: &str, owner_uid: Option<&str>) -> Value {
         let mut pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",
@@ -204,7 +212,7 @@ mod tests {
             "spec": { "nodeName": NODE, "containers": [{ "name": "c" }] },
             "status": { "phase": "Pending" },
         });
-        if let Some(uid) = owner {
+        if let Some(uid) = owner_uid {
             pod["metadata"]["ownerReferences"] = json!([
                 { "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": uid, "controller": true },
             ]);
@@ -228,7 +236,7 @@ mod tests {
         }
     }
 
-    /// Epoch 1, which began with a namespace, a ReplicaSet and these pods.
+    /// A store in epoch 1, which began with a namespace, a ReplicaSet and these pods.
     fn store(pods: &[Value]) -> Store {
         let mut store = Store::new();
         let web = json!({ "metadata": { "name": "web", "namespace": "default", "uid": "living" } });
@@ -256,8 +264,8 @@ mod tests {
     fn adopt_into(store: &Store, held: &[HeldPod]) -> Vec<Adoption> {
         let (cache, unreadable) = Cache::fill(&store.view());
         assert!(unreadable.is_empty(), "{unreadable:?}");
-        let known = InitialState::of(&store.view()).of_node(NODE);
-        adoptions(&cache, NODE, 1, held, &known)
+        let initial_pods = InitialState::of(&store.view()).of_node(NODE);
+        adoptions(&cache, NODE, 1, held, &initial_pods)
     }
 
     fn adopt(held: &[HeldPod]) -> Vec<Adoption> {
@@ -315,8 +323,9 @@ mod tests {
     /// the store, but was not lost.
     #[test]
     fn deleted_pod_is_not_adopted() {
-        let mut early = pod("early", None);
-        early["metadata"]["resourceVersion"] = json!(LAST_KEPT_REVISION.to_string());
+        let mut deleted_before_recovery = pod("early", None);
+        deleted_before_recovery["metadata"]["resourceVersion"] =
+            json!(LAST_KEPT_REVISION.to_string());
         let mut unbound = pod("unbound", None);
         unbound["spec"]["nodeName"] = Value::Null;
         let mut store = store(&[pod("known", None), unbound]);
@@ -331,7 +340,7 @@ mod tests {
         let mut reported: Vec<_> = ["known", "unbound", "lost"]
             .map(|name| held_pod(&pod(name, None), "Running"))
             .into();
-        reported.push(held_pod(&early, "Running"));
+        reported.push(held_pod(&deleted_before_recovery, "Running"));
         let adopted = adopt_into(&store, &reported);
         let names: Vec<_> = adopted.iter().map(|a| a.key.name.as_str()).collect();
         assert_eq!(names, ["lost"]);
@@ -343,31 +352,30 @@ mod tests {
         let mut unbound = pod("unbound", None);
         unbound["spec"]["nodeName"] = Value::Null;
         unbound["metadata"]["labels"] = json!({ "of": "the store" });
-        let store = store(&[unbound]);
+        let mut store = store(&[unbound]);
         let adopted = adopt_into(&store, &[held_pod(&pod("unbound", None), "Running")]);
         assert_eq!((adopted.len(), adopted[0].lost), (1, "binding"));
         let write = || adopted[0].transaction.clone();
-        let mut bound = store;
-        let outcome = apply(&mut bound, write());
+        let outcome = apply(&mut store, write());
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
-        let (cache, _) = Cache::fill(&bound.view());
+        let (cache, _) = Cache::fill(&store.view());
         assert!(adopted[0].is_stored(&cache));
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pods::node_name(pod), Some(NODE));
         assert_eq!(pods::phase(pod), "Running");
         assert_eq!(pod.metadata.labels.as_ref().unwrap()["of"], "the store");
-        // A change that came first is not overwritten.
-        let outcome = apply(&mut bound, write());
+        // The same write conflicts now, because the pod has changed since the adoption was planned.
+        let outcome = apply(&mut store, write());
         assert!(matches!(outcome, Outcome::Conflict { .. }), "{outcome:?}");
     }
 
     #[test]
     fn unreadable_pod_is_not_adopted() {
-        let mut annotations = pod("annotations", None);
-        annotations["metadata"]["annotations"] = json!("x");
-        let mut metadata = pod("metadata", None);
-        metadata["metadata"] = json!([]);
-        let held = [annotations, metadata, json!(7)].map(|invalid| HeldPod {
+        let mut bad_annotations = pod("annotations", None);
+        bad_annotations["metadata"]["annotations"] = json!("x");
+        let mut bad_metadata = pod("metadata", None);
+        bad_metadata["metadata"] = json!([]);
+        let held = [bad_annotations, bad_metadata, json!(7)].map(|invalid| HeldPod {
             pod: invalid.to_string().into(),
             ..held_pod(&pod("annotations", None), "Running")
         });
@@ -377,10 +385,10 @@ mod tests {
     #[test]
     fn adoption_removes_only_references_to_owners_that_are_gone() {
         let cases = [("living", 1), ("another", 0)];
-        for (uid, kept) in cases {
+        for (uid, references_kept) in cases {
             let adopted = adopt(&[held_pod(&pod("lost", Some(uid)), "Running")]);
             let owners = adopted[0].pod.metadata.owner_references.as_ref();
-            assert_eq!(owners.map_or(0, Vec::len), kept, "{uid}");
+            assert_eq!(owners.map_or(0, Vec::len), references_kept, "{uid}");
         }
     }
 
@@ -396,8 +404,8 @@ mod tests {
         let adopted = adopt_into(&store, &both);
         let (cache, _) = Cache::fill(&store.view());
         let entropy = &mut Entropy::from_seed(1);
-        let namespaces = namespaces(&cache, &adopted, "2026-01-01T00:00:00Z", entropy);
-        assert_eq!(namespaces.len(), 1);
-        assert_eq!(namespaces[0].compare[0].key, "namespaces//other");
+        let writes = missing_namespace_writes(&cache, &adopted, "2026-01-01T00:00:00Z", entropy);
+        assert_eq!(writes.len(), 1);
+        assert_eq!(writes[0].compare[0].key, "namespaces//other");
     }
 }

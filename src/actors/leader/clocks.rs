@@ -1,14 +1,14 @@
-//! [`ClockWatch`] compares a node's clock with the leader's. It reports a difference in a Node condition, a metric and
-//! a log line.
+//! [`ClockSkewMonitor`] compares a node's clock with the leader's. It reports a difference in a Node condition, a
+//! metric and a log line.
 //!
-//! The watch cannot know which of the two clocks is wrong. Its result is only reported, and changes no behaviour.
+//! The monitor cannot know which of the two clocks is wrong. Its result is only reported, and changes no behaviour.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::actors::metrics::ClusterMetrics;
 
-/// A difference above this many seconds is reported. Token validation tolerates twice this difference.
+/// A difference above this many seconds is reported. Tokens are still accepted up to twice this difference.
 const SKEW_REPORT_SECONDS: u64 = 30;
 /// The report is cleared when the difference falls to this value. The value is lower than [`SKEW_REPORT_SECONDS`], so
 /// that the condition does not flap.
@@ -16,14 +16,14 @@ const SKEW_CLEAR_SECONDS: u64 = 20;
 
 /// The result of the recent comparisons with one node's clock.
 #[derive(Default)]
-pub(super) struct ClockWatch {
-    /// The last measurement was over the limit.
+pub(super) struct ClockSkewMonitor {
+    /// Whether the last measurement was over the limit.
     was_over_limit: bool,
     /// Whether the two clocks differ too much. `None` until the first result is known.
     is_skewed: Option<bool>,
 }
 
-impl ClockWatch {
+impl ClockSkewMonitor {
     /// Compares the time that a node has just reported with the leader's time.
     pub(super) fn compare(
         &mut self,
@@ -44,7 +44,10 @@ impl ClockWatch {
             // Wait for a second measurement. A single message may be late, for example if a machine was paused.
             return;
         }
-        metrics.clocks.with_label_values(&[node]).set(seconds_ahead);
+        metrics
+            .clock_offsets
+            .with_label_values(&[node])
+            .set(seconds_ahead);
         let was_skewed = self.is_skewed.replace(is_over_limit) == Some(true);
         if is_over_limit && !was_skewed {
             tracing::warn!(node, seconds_ahead, "{}", skew_message());
@@ -86,8 +89,8 @@ mod tests {
     fn lasting_clock_skew_is_reported_but_a_single_late_message_is_ignored() {
         let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
         let now = Timestamp::from_second(1_000_000).unwrap();
-        let mut watch = ClockWatch::default();
-        for (ahead, status, gauge) in [
+        let mut monitor = ClockSkewMonitor::default();
+        for (seconds_ahead, status, gauge) in [
             (86_400, None, 0),
             (86_400, Some("True"), 86_400),
             (29, Some("True"), 29),
@@ -97,13 +100,18 @@ mod tests {
             (-31, Some("False"), 29),
             (-31, Some("True"), -31),
         ] {
-            watch.compare("n", (now.as_second() + ahead) * 1_000, now, &metrics);
-            let condition = watch.condition().unwrap_or_default();
-            assert_eq!(condition["status"].as_str(), status, "{ahead}");
-            assert_eq!(metrics.clocks.with_label_values(&["n"]).get(), gauge);
+            monitor.compare(
+                "n",
+                (now.as_second() + seconds_ahead) * 1_000,
+                now,
+                &metrics,
+            );
+            let condition = monitor.condition().unwrap_or_default();
+            assert_eq!(condition["status"].as_str(), status, "{seconds_ahead}");
+            assert_eq!(metrics.clock_offsets.with_label_values(&["n"]).get(), gauge);
         }
-        // A worker may report any value.
-        watch.compare("n", i64::MIN, now, &metrics);
-        assert_eq!(watch.is_skewed, Some(true));
+        // A worker may report any value, so an extreme one must not cause an overflow.
+        monitor.compare("n", i64::MIN, now, &metrics);
+        assert_eq!(monitor.is_skewed, Some(true));
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::watch;
 
-use super::effort::Effort;
+use super::effort::SlowStepDetector;
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::control::{
@@ -28,7 +28,7 @@ use crate::control::{
 };
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::{LONG_BYTES_MIN, Workers};
+use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::cache::Change;
 use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::outside_metrics::OutsideMetrics;
@@ -37,16 +37,16 @@ use crate::store::Revision;
 use batch::{Batch, KeyWrites, events_of_replies, retry_after};
 use changes::{ChangesMapped, PendingChanges};
 use churn::PodChurn;
-use pace::{Pace, Work};
+use pace::{KeyWork, Pacer};
 use rand::RngCore;
-use reconciling::{Reconciled, Round, RoundEnded, work_bytes};
-use writing::{AdmissionClient, Admitting};
+use reconciling::{Reconciled, Round, RoundEnded, scan_cost_bytes};
+use writing::{AdmissionBacklog, AdmissionClient};
 
 /// The maximum number of keys reconciled in one round.
 const KEYS_PER_ROUND_MAX: usize = 256;
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
-/// The time budget per [`ControllerHost::turn`] for finding the keys that changes affect. The search for an owner's
-/// dependents and the search for owners that may adopt an object each have a budget of the same size.
+/// The time budget per [`ControllerHost::advance`] for finding the keys that changes affect. Two other searches each
+/// get the same budget: for an owner's dependents, and for owners that may adopt an object.
 const MAPPING_BUDGET: Duration = Duration::from_millis(3);
 /// The maximum number of submits in flight. A few submits hide the commit latency; more would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
@@ -54,10 +54,10 @@ const SUBMITS_IN_FLIGHT_MAX: usize = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause before the next sweep if there may be more expired Events, so that other writes get their turn.
 const SWEEP_DELAY: Duration = Duration::from_millis(100);
-/// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
+/// Shortest wait of the timer, so that the actor does not busy-loop while the clock does not advance.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// Asks the controllers which keys one change affects. Returns false if no change was left.
+/// Queues the keys that the next pending change affects. Returns false if no change is pending.
 type MapStep =
     fn(&mut PendingChanges, &[Box<dyn Controller>], &Cache, &mut [WorkQueue<ObjectKey>]) -> bool;
 
@@ -71,11 +71,11 @@ struct EventsSwept {
 /// Runs all controllers.
 pub struct ControllerHost {
     controllers: Arc<Vec<Box<dyn Controller>>>,
-    workers: Workers,
+    workers: WorkerThreads,
     submit: Recipient<Submit>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    filter: EventFilter,
+    rate_limit: EventFilter,
     /// Incremented when leadership begins and when it ends. A message with an older value is stale and is ignored.
     leadership: u64,
     /// The leader state while the cache is still being filled. Never set together with `leading`.
@@ -101,21 +101,21 @@ struct LeaderState {
     /// Until the cache has caught up, a reconciler would not see its own writes and would repeat them (a ReplicaSet
     /// would create its pods twice). So such a key stays busy in its queue: new changes are noted, but the key is not
     /// reconciled. Kubernetes' controllers keep "expectations" for the same reason.
-    awaiting: BTreeMap<Revision, Vec<Work>>,
+    awaiting_cache: BTreeMap<Revision, Vec<KeyWork>>,
     /// Keys that are paused after expensive work, so that other work can run.
-    pace: Pace,
+    pace: Pacer,
     /// Delays an owner, such as a ReplicaSet, if its new pods are deleted right after their creation.
     churn: PodChurn,
     /// Changes for which no keys were queued yet.
     pending_changes: PendingChanges,
-    effort: Effort,
+    slow_steps: SlowStepDetector,
     /// Whether a round (the reconciling of one batch of keys) is in progress.
     reconciling: bool,
-    /// Keys that did not fit into the time budget of the last round.
+    /// Keys that did not fit into the time budget of the last round, each with the index of its controller.
     leftover_keys: VecDeque<(usize, ObjectKey)>,
-    in_flight: usize,
+    submits_in_flight: usize,
     /// The writes that wait for admission webhooks.
-    admitting: Admitting,
+    admission_backlog: AdmissionBacklog,
     /// The controller whose turn is next.
     next_controller: usize,
     events: EventTtl,
@@ -126,7 +126,7 @@ struct LeaderState {
 
 impl LeaderState {
     /// Releases a key once the cache contains its writes. After expensive work, the key is first paused for a while.
-    fn finish(&mut self, work: Work, now: Duration) {
+    fn release_key(&mut self, work: KeyWork, now: Duration) {
         if let Some(work) = self.pace.pause_if_expensive(work, now) {
             self.queues[work.controller].done(&work.key);
         }
@@ -143,11 +143,11 @@ impl ControllerHost {
     ) -> Self {
         Self {
             controllers: Arc::new(controllers),
-            workers: Workers::none(),
+            workers: WorkerThreads::none(),
             submit,
             clock,
             entropy,
-            filter: EventFilter::default(),
+            rate_limit: EventFilter::default(),
             leadership: 0,
             loading: None,
             leading: None,
@@ -174,12 +174,12 @@ impl ControllerHost {
 
     /// Sets the worker threads on which the controllers reconcile.
     #[must_use]
-    pub fn with_workers(self, workers: Workers) -> Self {
+    pub fn with_workers(self, workers: WorkerThreads) -> Self {
         Self { workers, ..self }
     }
 
     /// Starts reconciling the keys that are due, and sets the timer for the others.
-    fn turn(&mut self, ctx: &mut Context<Self>) {
+    fn advance(&mut self, ctx: &mut Context<Self>) {
         self.map_changes(ctx);
         self.run_steps(PendingChanges::queue_dependents);
         let now = self.clock.now();
@@ -195,8 +195,8 @@ impl ControllerHost {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        let bytes = work_bytes(&leading.cache);
-        let bytes = leading.effort.work_size(bytes, self.clock.now());
+        let bytes = scan_cost_bytes(&leading.cache);
+        let bytes = leading.slow_steps.work_size(bytes, self.clock.now());
         if bytes < LONG_BYTES_MIN {
             return self.run_steps(PendingChanges::map_next);
         }
@@ -215,8 +215,8 @@ impl ControllerHost {
         ctx.spawn(mapping.into_actor(self));
     }
 
-    /// Calls `next` until no change is left or [`MAPPING_BUDGET`] has passed.
-    fn run_steps(&mut self, next: MapStep) {
+    /// Calls `step` until no change is pending or [`MAPPING_BUDGET`] has passed.
+    fn run_steps(&mut self, step: MapStep) {
         let Some(leading) = &mut self.leading else {
             return;
         };
@@ -224,20 +224,20 @@ impl ControllerHost {
             pending_changes,
             cache,
             queues,
-            effort,
+            slow_steps,
             ..
         } = leading;
         let began = self.clock.now();
         let took = || self.clock.now().saturating_sub(began);
-        while next(pending_changes, &self.controllers, cache, queues) && took() < MAPPING_BUDGET {}
-        effort.record_step(took(), began);
+        while step(pending_changes, &self.controllers, cache, queues) && took() < MAPPING_BUDGET {}
+        slow_steps.record_step(took(), began);
     }
 
     /// The next key of any controller. Controllers take turns, so that a busy one cannot starve the others. `None`
     /// while too many submits are in flight.
     fn next_key(&mut self, now: Duration) -> Option<(usize, ObjectKey)> {
         let leading = self.leading.as_mut()?;
-        if leading.in_flight >= SUBMITS_IN_FLIGHT_MAX {
+        if leading.submits_in_flight >= SUBMITS_IN_FLIGHT_MAX {
             return None;
         }
         for _ in 0..leading.queues.len() {
@@ -250,10 +250,10 @@ impl ControllerHost {
         None
     }
 
-    /// Begins a round with the keys that are due, unless one is under way.
+    /// Begins a round with the keys that are due, unless a round is already in progress.
     fn reconcile(&mut self, now: Duration, ctx: &mut Context<Self>) {
         let may_begin = |leading: &&mut LeaderState| {
-            !leading.reconciling && leading.in_flight < SUBMITS_IN_FLIGHT_MAX
+            !leading.reconciling && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
         };
         let Some(leading) = self.leading.as_mut().filter(may_begin) else {
             return;
@@ -265,15 +265,15 @@ impl ControllerHost {
         {
             keys.push_back(next);
         }
-        // The leftover keys may take a minute. Newly due keys go first, so that they do not wait that long.
+        // Reconciling the leftover keys may take a minute. Newly due keys go first, so that they do not wait that long.
         keys.extend(leftover_keys);
         let Some(leading) = self.leading.as_mut().filter(|_| !keys.is_empty()) else {
             return;
         };
         leading.reconciling = true;
         leading.cache.set_usage(self.usage.borrow().clone());
-        let outside = self.outside_metrics.borrow().clone();
-        leading.cache.set_outside_metrics(outside);
+        let outside_metrics = self.outside_metrics.borrow().clone();
+        leading.cache.set_outside_metrics(outside_metrics);
         let round = Round {
             controllers: self.controllers.clone(),
             cache: leading.cache.clone(),
@@ -305,11 +305,11 @@ impl ControllerHost {
             took,
         } = reconciled;
         let now = self.clock.now();
-        leading.effort.record_step(took, now);
+        leading.slow_steps.record_step(took, now);
         if let Ok(outcome) = &mut outcome {
-            leading.churn.hold_back(outcome, now);
+            leading.churn.delay_pod_creations(outcome, now);
         }
-        let mut work = Work {
+        let mut work = KeyWork {
             controller,
             key: key.clone(),
             began: now.saturating_sub(took),
@@ -323,7 +323,7 @@ impl ControllerHost {
                 if let Some(delay) = outcome.requeue_after {
                     queue.add_at(key, now + delay);
                 }
-                leading.finish(work, now);
+                leading.release_key(work, now);
                 None
             }
             Ok(outcome) => {
@@ -341,7 +341,7 @@ impl ControllerHost {
     }
 
     /// Returns the leader state, unless leadership has changed since the message with this `leadership` was sent.
-    fn state_of(&mut self, leadership: u64) -> Option<&mut LeaderState> {
+    fn state_if_current(&mut self, leadership: u64) -> Option<&mut LeaderState> {
         let is_current = leadership == self.leadership;
         self.leading.as_mut().filter(|_| is_current)
     }
@@ -382,7 +382,7 @@ impl ControllerHost {
 
     /// Submits Events without waiting for a reply. Drops Events that exceed the rate limit.
     fn submit_events(&mut self, requests: Vec<Request>) {
-        let mut requests = self.filter.retain_allowed(requests, self.clock.now());
+        let mut requests = self.rate_limit.retain_allowed(requests, self.clock.now());
         while !requests.is_empty() {
             let rest = requests.split_off(requests.len().min(SUBMIT_REQUESTS_MAX));
             self.submit.do_send(Submit(requests));
@@ -402,18 +402,18 @@ impl ControllerHost {
         } else {
             leading.next_sweep
         };
-        // While a round runs or all submit slots are taken, the queues need no timer: a turn follows when that ends.
-        if leading.in_flight < SUBMITS_IN_FLIGHT_MAX && !leading.reconciling {
+        // While a round runs or all submit slots are taken, the queues need no timer: `advance` runs afterwards.
+        if leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX && !leading.reconciling {
             let queues = leading.queues.iter().filter_map(|q| q.next_due(now));
             due = queues
                 .chain(leading.pace.next_due())
                 .fold(due, Duration::min);
         }
         let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
-        self.timer = Some(ctx.run_later(wait, Self::turn));
+        self.timer = Some(ctx.run_later(wait, Self::advance));
     }
 
-    /// Handles the replies for one key.
+    /// Handles the store's replies to the writes of one key.
     fn on_replies(&mut self, writes: KeyWrites, replies: &[Result<Reply, Status>], now: Duration) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -421,7 +421,7 @@ impl ControllerHost {
         let key = &writes.work.key;
         let queue = &mut leading.queues[writes.work.controller];
         let name = self.controllers[writes.work.controller].name();
-        let mut failed = replies.len() < writes.requests;
+        let mut has_failed = replies.len() < writes.request_count;
         for status in replies.iter().filter_map(|reply| reply.as_ref().err()) {
             if let Some(after) = retry_after(status) {
                 queue.add_at(key.clone(), now + after);
@@ -431,12 +431,12 @@ impl ControllerHost {
             // errors, only the first failed write is logged, because hundreds may fail for the same reason.
             if matches!(status.code, 404 | 409) {
                 tracing::debug!(controller = name, %key, %status, "a write lost a race");
-            } else if !failed {
+            } else if !has_failed {
                 tracing::warn!(controller = name, %key, %status, "a write failed");
             }
-            failed = true;
+            has_failed = true;
         }
-        if failed {
+        if has_failed {
             queue.add_failed(key.clone(), now, &mut self.entropy);
         } else {
             queue.succeeded(key);
@@ -447,19 +447,20 @@ impl ControllerHost {
         if let Some(delay) = writes.requeue_after {
             queue.add_at(key.clone(), now + delay);
         }
-        let (events, failure_note) =
+        let (events, failure_patch) =
             events_of_replies(writes.events, replies, &leading.cache, self.clock.wall());
         let revisions = replies.iter().flatten().map(|reply| reply.revision);
-        let last = revisions.max().unwrap_or_default();
-        if last > leading.applied {
-            leading.awaiting.entry(last).or_default().push(writes.work);
+        let last_revision = revisions.max().unwrap_or_default();
+        if last_revision > leading.applied {
+            let entry = leading.awaiting_cache.entry(last_revision);
+            entry.or_default().push(writes.work);
         } else {
-            leading.finish(writes.work, now);
+            leading.release_key(writes.work, now);
         }
         self.submit_events(events);
-        // If this write fails, the next rejection is recorded instead.
-        if let Some(failure_note) = failure_note {
-            self.submit.do_send(Submit(vec![failure_note]));
+        // The patch records a rejected write in the owner's status. If the patch fails, the next rejection is recorded.
+        if let Some(failure_patch) = failure_patch {
+            self.submit.do_send(Submit(vec![failure_patch]));
         }
     }
 }
@@ -481,15 +482,15 @@ impl Handler<CacheGrew> for ControllerHost {
                 .map(|c| initial_queue(&**c))
                 .collect(),
             applied: 0,
-            awaiting: BTreeMap::new(),
-            pace: Pace::default(),
+            awaiting_cache: BTreeMap::new(),
+            pace: Pacer::default(),
             churn: PodChurn::default(),
             pending_changes: PendingChanges::default(),
-            effort: Effort::default(),
+            slow_steps: SlowStepDetector::default(),
             reconciling: false,
             leftover_keys: VecDeque::new(),
-            in_flight: 0,
-            admitting: Admitting::default(),
+            submits_in_flight: 0,
+            admission_backlog: AdmissionBacklog::default(),
             next_controller: 0,
             events: EventTtl::default(),
             next_sweep: now,
@@ -525,7 +526,7 @@ impl Handler<CacheBegan> for ControllerHost {
             ..leading
         });
         tracing::debug!(term, "controllers start");
-        self.turn(ctx);
+        self.advance(ctx);
     }
 }
 
@@ -547,10 +548,9 @@ impl Handler<CacheChanged> for ControllerHost {
             return;
         };
         let wall = self.clock.wall();
-        let (changes, old) = (message.changes, &leading.cache);
-        leading
-            .churn
-            .count_lost_pods(&changes, old, &message.cache, wall);
+        let (changes, old_cache) = (message.changes, &leading.cache);
+        let churn = &mut leading.churn;
+        churn.count_lost_pods(&changes, old_cache, &message.cache, wall);
         leading.pending_changes.add(changes, &mut leading.queues);
         leading.cache = message.cache;
         leading.events.observe(&message.events, wall);
@@ -559,15 +559,15 @@ impl Handler<CacheChanged> for ControllerHost {
             leading.next_sweep = leading.next_sweep.min(soon);
         }
         leading.applied = leading.cache.revision();
-        let later = leading.awaiting.split_off(&(leading.applied + 1));
-        let reached = std::mem::replace(&mut leading.awaiting, later);
+        let later = leading.awaiting_cache.split_off(&(leading.applied + 1));
+        let reached = std::mem::replace(&mut leading.awaiting_cache, later);
         let now = self.clock.now();
         for work in reached.into_values().flatten() {
-            leading.finish(work, now);
+            leading.release_key(work, now);
         }
         let events = pod_events(&message.events, wall, &mut self.entropy);
         self.submit_events(events);
-        self.turn(ctx);
+        self.advance(ctx);
     }
 }
 
@@ -575,11 +575,10 @@ impl Handler<ChangesMapped> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: ChangesMapped, ctx: &mut Context<Self>) {
-        if let Some(leading) = self.state_of(message.leadership) {
-            leading
-                .pending_changes
-                .finish_job(message.mapped, &mut leading.queues);
-            self.turn(ctx);
+        if let Some(leading) = self.state_if_current(message.leadership) {
+            let queues = &mut leading.queues;
+            leading.pending_changes.finish_job(message.mapped, queues);
+            self.advance(ctx);
         }
     }
 }
@@ -589,7 +588,7 @@ impl Handler<EventsSwept> for ControllerHost {
 
     fn handle(&mut self, message: EventsSwept, ctx: &mut Context<Self>) {
         let now = self.clock.now();
-        let Some(leading) = self.state_of(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
         leading.is_sweeping = false;

@@ -1,7 +1,7 @@
 //! [`Dispatcher`] sends pods to the nodes: it has one [`NodeSession`](super::session::NodeSession) for each Node
 //! object, and works out what each node must receive after a change.
 //!
-//! The scheduler has already chosen each pod's node (`spec.nodeName`). A node's address is in its registration.
+//! The scheduler has already chosen each pod's node (`spec.nodeName`). A node's address is in its Node object.
 //! After a recovery, a node may run pods that the store has lost. Writing these pods back is called *adoption*.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 
-use super::adoption::{Adoption, adoptions, namespaces};
+use super::adoption::{Adoption, adoptions, missing_namespace_writes};
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use super::session::CloseSession;
 use super::session::notifications::{NodeReplied, SessionReady};
@@ -33,7 +33,7 @@ use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::cache::Change;
 use crate::resource::cache::nodes::is_ready;
 use crate::resource::cache::pods::{has_left_nothing_on_node, is_unique, node_name};
-use crate::resource::cache::reads::{Read, reads};
+use crate::resource::cache::reads::{ReadTarget, reads};
 use crate::resource::request::time;
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Outcome, Revision};
@@ -44,7 +44,7 @@ mod readers;
 mod sessions;
 mod unique;
 
-use count::Counting;
+use count::PodCounter;
 use leases::Leases;
 use readers::Readers;
 use sessions::SessionHandle;
@@ -52,13 +52,13 @@ use sessions::SessionHandle;
 /// The delay before a failed adoption is retried.
 const ADOPTION_RETRY_DELAY_MS: u64 = 500;
 
-/// The node on which a pod was last seen bound.
+/// A pod that is bound to a node, as last seen in the cache.
 #[derive(Clone)]
 struct PlacedPod {
     node: String,
     uid: String,
-    /// The ConfigMaps and Secrets that the pod reads.
-    reads: BTreeSet<Read>,
+    /// The ConfigMaps, Secrets and PersistentVolumeClaims that the pod reads.
+    reads: BTreeSet<ReadTarget>,
 }
 
 /// The state that exists only while this node leads.
@@ -67,32 +67,33 @@ struct LeaderState {
     /// The cluster's id, known soon after the cache is complete. No session is opened until the id is known.
     cluster: Option<ClusterId>,
     /// The leader's own peer address, once the cluster is known.
-    leader: String,
+    leader_address: String,
     cache: Cache,
     sessions: BTreeMap<String, SessionHandle>,
     /// Nodes whose session may no longer match their Node object.
     changed_nodes: BTreeSet<String>,
     /// The node of every bound pod. Invariant: each node has received its pods, or gets them when its session opens.
-    placed: BTreeMap<ObjectKey, PlacedPod>,
-    /// The nodes whose pods read each ConfigMap and Secret.
+    placed_pods: BTreeMap<ObjectKey, PlacedPod>,
+    /// For each ConfigMap, Secret and PersistentVolumeClaim, the nodes whose pods read it.
     readers: Readers,
     /// Nodes whose adopted pods were written, but are not in the cache yet. Each of these nodes receives all its pods
     /// as soon as the cache reaches the revision of the write.
     pending_adoptions: BTreeMap<String, PendingAdoption>,
     /// The state at the start of the epoch. Empty unless the epoch started with a recovery.
-    initial: InitialState,
+    initial_state: InitialState,
     /// The leases for unique pods.
     leases: Leases,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited_pods: BTreeSet<String>,
-    /// Nodes' replies that are acknowledged once a quorum has confirmed that this node leads. `is_confirming` is true
-    /// while the confirmation for earlier replies is in flight.
-    replies: Vec<NodeReplied>,
+    /// The nodes' replies to polls. They are acknowledged once a quorum has confirmed that this node leads.
+    unacknowledged_replies: Vec<NodeReplied>,
+    /// Whether such a confirmation is in flight for earlier replies.
     is_confirming: bool,
 }
 
 /// The adoption of a node's pods, after the writes were committed or rejected.
 struct PendingAdoption {
+    /// The Raft id of the node's process.
     id: PeerId,
     /// The revision at which the pods were written, or at which a conflicting write came first.
     revision: Revision,
@@ -116,13 +117,13 @@ pub struct Dispatcher {
     entropy: Entropy,
     submit: Recipient<Submit>,
     peer: Addr<RaftPeer>,
-    /// Is notified whenever a node answers.
+    /// The actor that is notified whenever a node answers.
     last_contact: Recipient<NodeContact>,
     metrics: ClusterMetrics,
     /// The state for a cache that is being filled; never set together with `leading`.
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
-    counting: Counting,
+    pod_counter: PodCounter,
     /// The timer for the next batch of session updates.
     next_batch: Option<SpawnHandle>,
 }
@@ -130,15 +131,15 @@ pub struct Dispatcher {
 /// The Raft peer has answered with the cluster's id.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct ClusterKnown {
+struct ClusterIdReceived {
     term: Term,
     cluster: ClusterId,
     /// The leader's own peer address.
-    leader: String,
+    leader_address: String,
 }
 
 impl Dispatcher {
-    /// A dispatcher without sessions.
+    /// Creates a dispatcher without sessions.
     pub fn new(
         env: &Env,
         submit: Recipient<Submit>,
@@ -146,19 +147,17 @@ impl Dispatcher {
         last_contact: Recipient<NodeContact>,
         metrics: ClusterMetrics,
     ) -> Self {
-        let (network, clock, entropy) =
-            (env.network.clone(), env.clock.clone(), env.entropy.clone());
         Self {
-            network,
-            clock,
-            entropy,
+            network: env.network.clone(),
+            clock: env.clock.clone(),
+            entropy: env.entropy.clone(),
             submit,
             peer,
             last_contact,
             metrics,
             loading: None,
             leading: None,
-            counting: Counting::default(),
+            pod_counter: PodCounter::default(),
             next_batch: None,
         }
     }
@@ -169,15 +168,17 @@ impl Dispatcher {
             return;
         };
         let epoch = leading.cluster.map_or(0, |cluster| cluster.epoch);
-        let initial_pods = leading.initial.of_node(&ready.name);
+        let initial_pods = leading.initial_state.of_node(&ready.name);
         let cache = &leading.cache;
         let adoptions = adoptions(cache, &ready.name, epoch, &ready.held, &initial_pods);
         if adoptions.is_empty() {
             return leading.assign_all(&ready.name);
         }
         let (term, now) = (leading.term, self.clock.wall());
-        let stamp = time::text(now);
-        let mut transactions = namespaces(&leading.cache, &adoptions, &stamp, &mut self.entropy);
+        let now_text = time::text(now);
+        // The pods' namespaces may have been lost too, so they are written first.
+        let mut transactions =
+            missing_namespace_writes(cache, &adoptions, &now_text, &mut self.entropy);
         let namespace_writes = transactions.len();
         transactions.extend(adoptions.iter().map(|a| a.transaction.clone()));
         let proposed = self.peer.send(Propose {
@@ -208,26 +209,23 @@ impl Dispatcher {
             return;
         };
         let cache_revision = leading.cache.revision();
-        let (ready, awaited) = std::mem::take(&mut leading.pending_adoptions)
+        let (in_cache, still_pending) = std::mem::take(&mut leading.pending_adoptions)
             .into_iter()
-            .partition(|(_, awaited)| awaited.revision <= cache_revision);
-        leading.pending_adoptions = awaited;
-        for (name, awaited) in &ready {
-            if leading
-                .sessions
-                .get(name)
-                .is_some_and(|handle| handle.id == awaited.id)
-            {
+            .partition(|(_, pending)| pending.revision <= cache_revision);
+        leading.pending_adoptions = still_pending;
+        for (name, pending) in &in_cache {
+            let handle = leading.sessions.get(name);
+            if handle.is_some_and(|handle| handle.id == pending.id) {
                 leading.assign_all(name);
             }
         }
-        for (name, awaited) in ready {
-            self.report_adoptions(&name, &awaited.adoptions);
+        for (name, pending) in in_cache {
+            self.report_adoptions(&name, &pending.adoptions);
         }
     }
 
-    /// Writes an Event for each pod, saying whether the pod was adopted. The store decides this, not the write's
-    /// result: a write with an unknown outcome is retried, and the retry may conflict with the first attempt.
+    /// Writes an Event for each pod, saying whether the pod was adopted. The answer comes from the cache, not from the
+    /// write's result, because a retry may conflict with a first attempt that did succeed.
     fn report_adoptions(&mut self, node: &str, adoptions: &[Adoption]) {
         let Some(leading) = &self.leading else { return };
         let now = self.clock.wall();
@@ -274,27 +272,27 @@ fn is_stored_as_ready(cache: &Cache, node: &str) -> bool {
 
 impl LeaderState {
     /// Creates a state that contains only the initial state of the epoch.
-    fn new(initial: InitialState, now: Duration) -> Self {
+    fn new(initial_state: InitialState, now: Duration) -> Self {
         Self {
             term: 0,
             cluster: None,
-            leader: String::new(),
+            leader_address: String::new(),
             cache: Cache::default(),
             sessions: BTreeMap::new(),
             changed_nodes: BTreeSet::new(),
-            placed: BTreeMap::new(),
+            placed_pods: BTreeMap::new(),
             readers: Readers::default(),
             pending_adoptions: BTreeMap::new(),
-            initial,
+            initial_state,
             leases: Leases::new(now),
             inherited_pods: BTreeSet::new(),
-            replies: Vec::new(),
+            unacknowledged_replies: Vec::new(),
             is_confirming: false,
         }
     }
 
     /// Records the nodes and pods that were added to the cache while it is being filled.
-    fn grow(&mut self, cache: Cache, changes: &[Change]) {
+    fn record_loaded_objects(&mut self, cache: Cache, changes: &[Change]) {
         self.cache = cache;
         for change in changes {
             match change.prefix.as_str() {
@@ -314,10 +312,10 @@ impl LeaderState {
     fn assign_all(&mut self, node: &str) {
         let mut update = NodeUpdate::default();
         let pods = self.cache.pods_on(node);
-        // Skip pods that the node rejected. There may be thousands, and the node has nothing to clean up for them.
+        // Skip finished pods that never had a container. There may be thousands, and the node has nothing to clean up.
         for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing_on_node(pod)) {
             update.upsert.push(self.assignment(pod));
-            let placed_pod = self.placed.get(key);
+            let placed_pod = self.placed_pods.get(key);
             update.reads.extend(
                 placed_pod
                     .into_iter()
@@ -325,21 +323,24 @@ impl LeaderState {
             );
         }
         if let Some(handle) = self.sessions.get_mut(node) {
-            handle.sent.forget();
+            handle.sent_objects.clear();
         }
-        self.send_update(node, true, update);
+        let is_full = true;
+        self.send_update(node, is_full, update);
     }
 
-    /// Sends a node the changes of its pods, and the ConfigMaps and Secrets that the node does not have yet.
-    fn send_update(&mut self, node: &str, full: bool, update: NodeUpdate) {
+    /// Sends a node the changes of its pods, and the objects that these pods read and the node lacks. If `is_full` is
+    /// true, the update contains all pods that the node must run.
+    fn send_update(&mut self, node: &str, is_full: bool, update: NodeUpdate) {
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
-        let maps = handle
-            .sent
+        let objects = handle
+            .sent_objects
             .updates(node, update.reads, &self.readers, &self.cache);
-        if full || !(maps.is_empty() && update.upsert.is_empty() && update.remove.is_empty()) {
-            self.send_assignment(node, full, maps, update.upsert, update.remove);
+        let has_pod_changes = !update.upsert.is_empty() || !update.remove.is_empty();
+        if is_full || has_pod_changes || !objects.is_empty() {
+            self.send_assignment(node, is_full, objects, update.upsert, update.remove);
         }
     }
 
@@ -347,14 +348,12 @@ impl LeaderState {
     fn update_placement(&mut self, key: &ObjectKey) -> Option<PlacedPod> {
         let current = self.cache.get::<Pod>(key).and_then(|pod| placement(pod));
         let before = match current.clone() {
-            Some(current) => self.placed.insert(key.clone(), current),
-            None => self.placed.remove(key),
+            Some(current) => self.placed_pods.insert(key.clone(), current),
+            None => self.placed_pods.remove(key),
         };
-        let reads_at = |placed_pod: &PlacedPod| (placed_pod.node.clone(), placed_pod.reads.clone());
-        let (read_before, read_now) = (
-            before.as_ref().map(reads_at),
-            current.as_ref().map(reads_at),
-        );
+        let node_and_reads = |pod: &PlacedPod| (pod.node.clone(), pod.reads.clone());
+        let read_before = before.as_ref().map(node_and_reads);
+        let read_now = current.as_ref().map(node_and_reads);
         if read_before != read_now {
             read_before.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
             read_now.inspect(|(node, reads)| self.readers.add_pod(node, reads));
@@ -371,10 +370,10 @@ impl LeaderState {
     /// The PersistentVolumeClaim that a volume is bound to.
     fn claim_of(&self, volume: &ObjectKey) -> Option<ObjectKey> {
         let spec = self.cache.get::<PersistentVolume>(volume)?.spec.as_ref()?;
-        let owner = spec.claim_ref.as_ref()?;
+        let claim = spec.claim_ref.as_ref()?;
         Some(ObjectKey::new(
-            owner.namespace.clone()?,
-            owner.name.clone()?,
+            claim.namespace.clone()?,
+            claim.name.clone()?,
         ))
     }
 
@@ -386,13 +385,15 @@ impl LeaderState {
             let key = || change.key.clone();
             match change.prefix.as_str() {
                 "pods" => drop(pods.insert(key())),
-                "configmaps" => drop(objects.insert(Read::ConfigMap(key()))),
+                "configmaps" => drop(objects.insert(ReadTarget::ConfigMap(key()))),
                 "secrets" => {
                     objects.extend(readers::claims_needing_secret(&self.cache, &change.key));
-                    objects.insert(Read::Secret(key()));
+                    objects.insert(ReadTarget::Secret(key()));
                 }
-                "persistentvolumeclaims" => drop(objects.insert(Read::Claim(key()))),
-                "persistentvolumes" => objects.extend(self.claim_of(&change.key).map(Read::Claim)),
+                "persistentvolumeclaims" => drop(objects.insert(ReadTarget::Claim(key()))),
+                "persistentvolumes" => {
+                    objects.extend(self.claim_of(&change.key).map(ReadTarget::Claim))
+                }
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 _ => {}
             }
@@ -404,7 +405,7 @@ impl LeaderState {
                 update.reads.extend(previous.reads);
             }
             if let (Some(placed_pod), Some(pod)) =
-                (self.placed.get(&key), self.cache.get::<Pod>(&key))
+                (self.placed_pods.get(&key), self.cache.get::<Pod>(&key))
             {
                 let assignment = self.assignment(pod);
                 let update = updates.entry(placed_pod.node.clone()).or_default();
@@ -413,7 +414,7 @@ impl LeaderState {
             }
         }
         for read in objects {
-            for node in self.readers.of(&read) {
+            for node in self.readers.nodes_reading(&read) {
                 let update = updates.entry(node.clone()).or_default();
                 update.reads.insert(read.clone());
             }
@@ -430,8 +431,8 @@ struct NodeUpdate {
     upsert: Vec<WireAssignment>,
     /// UIDs of pods that the node must no longer run.
     remove: Vec<String>,
-    /// ConfigMaps and Secrets that the node's pods read and that may have changed.
-    reads: BTreeSet<Read>,
+    /// The objects, such as ConfigMaps, that the node's pods read and that may have changed.
+    reads: BTreeSet<ReadTarget>,
 }
 
 fn placement(pod: &Pod) -> Option<PlacedPod> {
@@ -447,7 +448,7 @@ impl Actor for Dispatcher {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        every(ctx, count::INTERVAL, |dispatcher, _| dispatcher.count());
+        every(ctx, count::INTERVAL, |this, _| this.count_batch());
     }
 }
 
@@ -456,11 +457,11 @@ impl Handler<CacheGrew> for Dispatcher {
 
     fn handle(&mut self, message: CacheGrew, _: &mut Self::Context) {
         let now = self.clock.now();
-        let initial = || InitialState::of(&message.view);
+        let initial_state = || InitialState::of(&message.view);
         let leading = self
             .loading
-            .get_or_insert_with(|| LeaderState::new(initial(), now));
-        leading.grow(message.cache, &message.changes);
+            .get_or_insert_with(|| LeaderState::new(initial_state(), now));
+        leading.record_loaded_objects(message.cache, &message.changes);
     }
 }
 
@@ -481,13 +482,13 @@ impl Handler<CacheBegan> for Dispatcher {
                 if let Ok(Some((cluster, status))) = status {
                     let own_contact = status.configuration.contacts.get(&status.id);
                     let own_contact = own_contact.and_then(|bytes| Contact::decode(bytes).ok());
-                    let leader = own_contact
+                    let leader_address = own_contact
                         .map(|own_contact| own_contact.address)
                         .unwrap_or_default();
-                    ctx.notify(ClusterKnown {
+                    ctx.notify(ClusterIdReceived {
                         term,
                         cluster,
-                        leader,
+                        leader_address,
                     });
                 }
             });
@@ -495,21 +496,21 @@ impl Handler<CacheBegan> for Dispatcher {
     }
 }
 
-impl Handler<ClusterKnown> for Dispatcher {
+impl Handler<ClusterIdReceived> for Dispatcher {
     type Result = ();
 
     fn handle(
         &mut self,
-        ClusterKnown {
+        ClusterIdReceived {
             term,
             cluster,
-            leader,
-        }: ClusterKnown,
+            leader_address,
+        }: ClusterIdReceived,
         ctx: &mut Self::Context,
     ) {
         if let Some(leading) = self.leading.as_mut().filter(|leading| leading.term == term) {
             leading.cluster = Some(cluster);
-            leading.leader = leader;
+            leading.leader_address = leader_address;
             self.update_sessions(ctx);
         }
     }
@@ -563,22 +564,22 @@ impl Handler<AdoptionFinished> for Dispatcher {
             );
             return;
         }
-        let revision = |outcome: &Result<Outcome, ProposeError>| match outcome {
+        let revision_of = |outcome: &Result<Outcome, ProposeError>| match outcome {
             Ok(Outcome::Committed { revision }) => *revision,
             Ok(Outcome::Conflict { actual, .. }) => *actual,
             Err(_) => 0,
         };
-        let reached = finished.outcomes.iter().map(revision).max();
+        let last_revision = finished.outcomes.iter().map(revision_of).max();
         let Some(leading) = &mut self.leading else {
             return;
         };
         let SessionReady { name, id, .. } = finished.ready;
-        let awaited = PendingAdoption {
+        let pending = PendingAdoption {
             id,
-            revision: reached.unwrap_or_default(),
+            revision: last_revision.unwrap_or_default(),
             adoptions: finished.adoptions,
         };
-        leading.pending_adoptions.insert(name, awaited);
+        leading.pending_adoptions.insert(name, pending);
         self.finish_adoptions();
     }
 }

@@ -1,23 +1,24 @@
-//! [`Effort`] decides whether the work of the controllers or the scheduler is too slow to run on Raft's thread.
+//! [`SlowStepDetector`] decides whether the work of the controllers or the scheduler is too slow for Raft's thread.
 //!
-//! The work is slow in a large cluster. It can also be slow with a few objects that are large or affect each other.
+//! A *step* is one piece of that work, such as one reconciliation or one plan. Steps are slow in a large cluster. They
+//! can also be slow with a few objects that are large or affect each other.
 
 use std::time::Duration;
 
 use crate::env::workers::LONG_BYTES_MIN;
 
-/// If one step takes longer than this, the following steps run on another thread for the duration [`OFFLOAD_PERIOD`].
+/// If one step takes longer than this, the following steps run on another thread for [`OFFLOAD_PERIOD`].
 const SLOW_STEP_THRESHOLD: Duration = Duration::from_millis(10);
 const OFFLOAD_PERIOD: Duration = Duration::from_secs(60);
 
 /// Remembers whether a recent step was slow.
 #[derive(Debug, Default)]
-pub(super) struct Effort {
+pub(super) struct SlowStepDetector {
     /// Until this time all work counts as slow, because a recent step was slow.
     slow_until: Duration,
 }
 
-impl Effort {
+impl SlowStepDetector {
     /// Records how long a step took.
     pub(super) fn record_step(&mut self, took: Duration, now: Duration) {
         if took >= SLOW_STEP_THRESHOLD {
@@ -25,8 +26,9 @@ impl Effort {
         }
     }
 
-    /// Returns the work size to pass to [`Workers::run`](crate::env::workers::Workers::run). Normally this is `bytes`,
-    /// the caller's estimate. After a slow step, the size is raised so that the work runs on another thread.
+    /// Returns the work size to pass to [`WorkerThreads::run`](crate::env::workers::WorkerThreads::run). Normally the
+    /// size is `bytes`, the caller's estimate. After a slow step, the size is raised to [`LONG_BYTES_MIN`], so that the
+    /// work runs on another thread.
     pub(super) fn work_size(&self, bytes: usize, now: Duration) -> usize {
         if now < self.slow_until {
             bytes.max(LONG_BYTES_MIN)
@@ -42,12 +44,12 @@ mod tests {
 
     #[test]
     fn after_a_slow_step_the_next_steps_run_on_another_thread() {
-        let mut effort = Effort::default();
+        let mut detector = SlowStepDetector::default();
         let now = Duration::from_secs(1);
-        effort.record_step(SLOW_STEP_THRESHOLD / 2, now);
-        assert_eq!(effort.work_size(1, now), 1);
-        effort.record_step(SLOW_STEP_THRESHOLD, now);
-        assert_eq!(effort.work_size(1, now), LONG_BYTES_MIN);
-        assert_eq!(effort.work_size(1, now + OFFLOAD_PERIOD), 1);
+        detector.record_step(SLOW_STEP_THRESHOLD / 2, now);
+        assert_eq!(detector.work_size(1, now), 1);
+        detector.record_step(SLOW_STEP_THRESHOLD, now);
+        assert_eq!(detector.work_size(1, now), LONG_BYTES_MIN);
+        assert_eq!(detector.work_size(1, now + OFFLOAD_PERIOD), 1);
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::raft::Term;
 use crate::resource::Cache;
 use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};
@@ -38,7 +38,7 @@ pub struct CacheGrew {
     pub events: Arc<Vec<Event>>,
 }
 
-/// Sent to a reader: the cache is complete, so act on it from now on.
+/// Sent to a reader when the cache is complete. From now on, the reader should act on the objects.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheBegan {
@@ -48,8 +48,8 @@ pub struct CacheBegan {
     pub cache: Cache,
 }
 
-/// Sent to a reader while this node leads: these changes were committed and are in the cache. Every change is sent.
-/// The list may be empty if the cache only dropped the decoded form of unused pods.
+/// Sent to a reader while this node leads, when changes were committed and are in the cache. No change is skipped.
+/// `changes` may be empty, for example after a sweep.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheChanged {
@@ -61,7 +61,8 @@ pub struct CacheChanged {
     pub events: Arc<Vec<Event>>,
 }
 
-/// Sent to a reader: this node no longer leads. The reader must drop its state, even if the cache was never complete.
+/// Sent to a reader when this node no longer leads. The reader must drop its state, even if the cache was never
+/// complete.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheEnded(
@@ -76,7 +77,7 @@ pub struct CacheEnded(
 /// last reader drops it.
 struct RetiredCache {
     state: State,
-    workers: Workers,
+    workers: WorkerThreads,
 }
 
 impl Drop for RetiredCache {
@@ -123,29 +124,31 @@ enum State {
         view: View,
         filling: Filling,
     },
-    /// The cache is complete, and equals the one that readers last received.
+    /// The cache is complete, and equals the cache that the readers last received.
     Complete(Cache),
 }
 
-/// The actor that owns the cache. Invariant: the next batch is scheduled if and only if the state is `Filling`.
+/// The actor that owns the cache. Invariant: a task that reads the next batch is scheduled if and only if the state is
+/// `Filling`.
 pub struct Informer {
     readers: Vec<CacheReader>,
-    workers: Workers,
+    workers: WorkerThreads,
     state: State,
     /// The task that reads the next batch.
     next_batch: Option<SpawnHandle>,
-    release: PodRelease,
+    /// Drops the decoded form of unused pods.
+    pod_release: PodRelease,
 }
 
 impl Informer {
-    /// An informer that informs these readers, in this order.
-    pub fn new(readers: Vec<CacheReader>, workers: Workers) -> Self {
+    /// Creates an informer that sends its messages to these readers, in this order.
+    pub fn new(readers: Vec<CacheReader>, workers: WorkerThreads) -> Self {
         Self {
             readers,
             workers,
             state: State::Idle,
             next_batch: None,
-            release: PodRelease::default(),
+            pod_release: PodRelease::default(),
         }
     }
 
@@ -170,9 +173,9 @@ impl Informer {
             self.state = State::Complete(cache);
             return;
         }
-        let yielded = tokio::task::yield_now().into_actor(self);
+        let yield_once = tokio::task::yield_now().into_actor(self);
         self.next_batch =
-            Some(ctx.spawn(yielded.map(|(), informer, ctx| informer.read_next_batch(ctx))));
+            Some(ctx.spawn(yield_once.map(|(), informer, ctx| informer.read_next_batch(ctx))));
         self.state = State::Filling {
             term,
             view,
@@ -197,8 +200,8 @@ impl Informer {
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let mut is_finished = true;
         if let State::Complete(cache) = &mut self.state {
-            let swept = self.release.sweep(cache);
-            if swept.released > 0 {
+            let swept = self.pod_release.sweep(cache);
+            if swept.released_count > 0 {
                 // Send the readers a new clone, because their old clones keep the decoded pods in memory.
                 announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
             }
@@ -212,7 +215,7 @@ impl Informer {
         ctx.run_later(delay, Self::sweep);
     }
 
-    fn stop_reading(&mut self, ctx: &mut Context<Self>) {
+    fn stop_filling(&mut self, ctx: &mut Context<Self>) {
         if let Some(next_batch) = self.next_batch.take() {
             ctx.cancel_future(next_batch);
         }
@@ -236,7 +239,8 @@ fn announce_changes(
     }
 }
 
-/// Logs stored objects that cannot be decoded. Doing this here logs each object once, not once per reader.
+/// Logs stored objects that cannot be decoded. The informer does this so that each object is logged once, not once per
+/// reader.
 fn log_unreadable(unreadable: Vec<(String, serde_json::Error)>) {
     for (key, error) in unreadable {
         tracing::error!(key, %error, "a stored object cannot be read and is ignored");
@@ -255,7 +259,7 @@ impl Handler<BecameLeader> for Informer {
     type Result = ();
 
     fn handle(&mut self, BecameLeader { term, view }: BecameLeader, ctx: &mut Self::Context) {
-        self.stop_reading(ctx);
+        self.stop_filling(ctx);
         self.state = State::Filling {
             term,
             view,
@@ -273,13 +277,13 @@ impl Handler<Applied> for Informer {
         match &mut state {
             State::Idle => {}
             State::Filling {
-                view: newest,
+                view: newest_view,
                 filling,
                 ..
             } => {
                 let applied = filling.apply_events(&view, &events);
-                *newest = view;
-                self.announce_growth(newest, filling.cache(), applied);
+                *newest_view = view;
+                self.announce_growth(newest_view, filling.cache(), applied);
             }
             State::Complete(cache) => {
                 let (changes, unreadable) = cache.apply(&events);
@@ -289,7 +293,7 @@ impl Handler<Applied> for Informer {
                     "the cache has missed an event"
                 );
                 log_unreadable(unreadable);
-                self.release.on_changes(cache, &changes);
+                self.pod_release.on_changes(cache, &changes);
                 announce_changes(&self.readers, cache, changes, &events);
             }
         }
@@ -301,8 +305,8 @@ impl Handler<LostLeadership> for Informer {
     type Result = ();
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
-        self.stop_reading(ctx);
-        self.release = PodRelease::default();
+        self.stop_filling(ctx);
+        self.pod_release = PodRelease::default();
         let retired = Arc::new(RetiredCache {
             state: std::mem::replace(&mut self.state, State::Idle),
             workers: self.workers.clone(),

@@ -1,9 +1,9 @@
 //! [`MachineKeeper`] runs on the leader: it asks the cloud which machines exist, and starts and stops them as
 //! `control/machines.rs` decides. It also removes the Nodes of deleted machines, and tracks the monthly cost.
 //!
-//! If there is no leader for a minute, every member starts machines on its own. The cloud may have reclaimed most of
-//! the voters' machines, so any member may be the last one. The member writes Events about these starts once there is
-//! a leader again.
+//! If there is no leader for a minute, every member starts machines on its own. The cloud may have taken away most of
+//! the voters' machines, so any member may be the only survivor. The member writes Events about these starts once there
+//! is a leader again.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use crate::actors::metrics::MachineMetrics;
 use crate::actors::protocol::messages::Submit;
 use crate::control::machines::{
-    Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, Power, Started, delete_node,
+    Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, Power, StartAnswer, delete_node,
     unready_nodes, waits_for_capacity,
 };
 use crate::env::clock::Clock;
@@ -33,10 +33,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the ledger (the record of this month's cost) is written while the machines do not change. A new leader
 /// continues from the stored ledger.
 const LEDGER_WRITE_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
-/// The maximum number of silent nodes whose machines are looked up in one check.
-const SILENT_NODES_MAX: usize = 16;
+/// The maximum number of unready nodes whose machines are looked up in one poll.
+const UNREADY_NODES_MAX: usize = 16;
 
-/// The maximum number of Events that wait for a leader. A machine that fails to start causes a few dozen per day.
+/// The maximum number of Events that wait for a leader. A machine that fails to start causes a few dozen Events per
+/// day.
 const UNSENT_EVENTS_MAX: usize = 100;
 /// After this time without a leader, a node starts machines itself. A normal election takes only a second.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,13 +51,13 @@ pub struct Dependencies {
     /// Submits writes, only while this node leads.
     pub submit: Recipient<Submit>,
     /// Submits writes to the current leader, which may be another node.
-    pub report: Recipient<Submit>,
+    pub submit_to_leader: Recipient<Submit>,
     /// The names of the nodes that vote.
     pub voters: Box<dyn Fn() -> BTreeSet<String>>,
     /// Whether this node knows a leader.
     pub has_leader: Box<dyn Fn() -> bool>,
     /// Returns the cost of the month so far, according to this node's state.
-    pub spent: Box<dyn Fn(Timestamp) -> f64>,
+    pub cost_this_month: Box<dyn Fn(Timestamp) -> f64>,
     /// The clock.
     pub clock: Rc<dyn Clock>,
     /// Random numbers for pauses and Events.
@@ -70,9 +71,10 @@ pub struct Dependencies {
 #[rtype(result = "()")]
 struct MachinesListed {
     leadership: u64,
+    /// `Ok(None)` if no pool is configured, or if the cloud cannot start machines.
     machines: Result<Option<Vec<Machine>>, CloudError>,
     /// Nodes whose machines no longer exist.
-    deleted: Vec<ObjectKey>,
+    nodes_to_delete: Vec<ObjectKey>,
 }
 
 /// A request to the cloud to start a machine has finished.
@@ -80,10 +82,10 @@ struct MachinesListed {
 #[rtype(result = "()")]
 struct StartFinished {
     leadership: u64,
-    /// There was no leader when the request was sent.
+    /// Whether there was no leader when the request was sent.
     was_leaderless: bool,
     machine: Machine,
-    started: Started,
+    started: StartAnswer,
 }
 
 /// These Events could not be written yet.
@@ -92,19 +94,21 @@ struct StartFinished {
 struct UnsentEvents(Vec<Request>);
 
 /// The state that exists only while this node leads.
-struct Leading {
+struct LeaderState {
     cache: Cache,
     /// Pods that wait for a node with enough free resources.
     pending: BTreeSet<ObjectKey>,
+    /// Decides which machines to start and stop.
     fleet: Fleet,
     ledger: Ledger,
-    /// When the ledger was last written, and how many machines ran then.
-    written: (Timestamp, usize),
+    ledger_written_at: Timestamp,
+    /// How many machines ran when the ledger was last written. `usize::MAX` before the first write.
+    running_at_last_write: usize,
     /// Machines that this node has stopped, but that the ledger still counts as running.
     stopped: BTreeSet<String>,
 }
 
-impl Leading {
+impl LeaderState {
     fn apply_changes(&mut self, cache: Cache, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.prefix == Pod::PREFIX) {
             let pod = cache.get::<Pod>(&change.key);
@@ -134,20 +138,22 @@ pub struct MachineKeeper {
     deps: Dependencies,
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
     leadership: u64,
-    leading: Option<Leading>,
+    leading: Option<LeaderState>,
     /// Whether this node leads and the cache in `leading` is complete.
     is_leading: bool,
-    /// The time at which the leader was lost, on this node's clock, and the machine starts attempted since then.
+    /// Set while there is no leader: the time at which this node noticed that, and a `Fleet` that tracks the machines
+    /// that this node has tried to start since then.
     leaderless: Option<(Duration, Fleet)>,
-    /// The Events about machine starts without a leader. They are kept until a leader can write them.
+    /// The Events about machines that were started while there was no leader. The Events are kept until a leader can
+    /// write them.
     unsent_events: Vec<Request>,
-    request_in_flight: bool,
-    /// The last request to the cloud failed.
+    is_polling: bool,
+    /// Whether the last request to the cloud failed.
     is_cloud_failing: bool,
 }
 
 impl MachineKeeper {
-    /// An idle keeper.
+    /// Creates an idle keeper.
     pub fn new(deps: Dependencies) -> Self {
         Self {
             deps,
@@ -156,7 +162,7 @@ impl MachineKeeper {
             is_leading: false,
             leaderless: None,
             unsent_events: Vec::new(),
-            request_in_flight: false,
+            is_polling: false,
             is_cloud_failing: false,
         }
     }
@@ -174,10 +180,11 @@ impl MachineKeeper {
                 return;
             }
         }
-        if self.request_in_flight || !self.is_leading && self.leaderless.is_none() {
+        let another_node_leads = !self.is_leading && self.leaderless.is_none();
+        if self.is_polling || another_node_leads {
             return;
         }
-        self.request_in_flight = true;
+        self.is_polling = true;
         let cache = self.leading.as_ref().filter(|_| self.is_leading);
         let cache = cache.map(|leading| &leading.cache);
         let now = self.deps.clock.wall();
@@ -188,12 +195,16 @@ impl MachineKeeper {
         let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
         let me = ctx.address();
         let task = async move {
-            let unready = unready.into_iter().take(SILENT_NODES_MAX);
-            let deleted = unready.map(async |(node, machine, boot)| {
-                let status = cloud.instance_status(&machine, &boot).await;
+            let unready = unready.into_iter().take(UNREADY_NODES_MAX);
+            let nodes_to_delete = unready.map(async |(node, machine_id, boot_id)| {
+                let status = cloud.instance_status(&machine_id, &boot_id).await;
                 (status == Ok(InstanceStatus::Deleted)).then_some(node)
             });
-            let deleted = join_all(deleted).await.into_iter().flatten().collect();
+            let nodes_to_delete = join_all(nodes_to_delete)
+                .await
+                .into_iter()
+                .flatten()
+                .collect();
             let machines = if has_pools {
                 cloud.machines().await
             } else {
@@ -202,14 +213,15 @@ impl MachineKeeper {
             me.do_send(MachinesListed {
                 leadership,
                 machines,
-                deleted,
+                nodes_to_delete,
             });
         };
         ctx.spawn(task.into_actor(self));
     }
 
-    /// Records the machines that the cloud reported, and decides which to start and stop.
-    fn decide(&mut self, machines: &[Machine], ctx: &mut Context<Self>) -> Vec<Request> {
+    /// Records the machines that the cloud reported, and starts and stops machines as needed. Returns the writes to
+    /// submit.
+    fn reconcile_fleet(&mut self, machines: &[Machine], ctx: &mut Context<Self>) -> Vec<Request> {
         let Dependencies {
             options,
             clock,
@@ -235,10 +247,11 @@ impl MachineKeeper {
             .filter(|machine| machine.power == Power::Off);
         metrics.set(running, stopped_machines.count(), ledger);
         let mut writes = Vec::new();
-        let (written, running_before) = leading.written;
-        if running_before != running || now.duration_since(written) >= LEDGER_WRITE_INTERVAL {
-            writes.push(ledger.write(&leading.cache));
-            leading.written = (now, running);
+        let since_last_write = now.duration_since(leading.ledger_written_at);
+        if leading.running_at_last_write != running || since_last_write >= LEDGER_WRITE_INTERVAL {
+            writes.push(ledger.write_request(&leading.cache));
+            leading.ledger_written_at = now;
+            leading.running_at_last_write = running;
         }
         let snapshot = FleetSnapshot {
             cache: &leading.cache,
@@ -261,7 +274,7 @@ impl MachineKeeper {
     }
 
     /// Starts machines while there is no leader. Nothing can be written, so Events wait and the ledger is unchanged.
-    fn decide_without_leader(&mut self, machines: &[Machine], ctx: &mut Context<Self>) {
+    fn reconcile_without_leader(&mut self, machines: &[Machine], ctx: &mut Context<Self>) {
         let Some((_, fleet)) = &mut self.leaderless else {
             return;
         };
@@ -273,9 +286,9 @@ impl MachineKeeper {
             voters: &BTreeSet::new(),
             now,
         };
-        let spent = (self.deps.spent)(now);
+        let cost_this_month = (self.deps.cost_this_month)(now);
         let entropy = &mut self.deps.entropy;
-        let orders = fleet.reconcile(&self.deps.options, snapshot, spent, entropy);
+        let orders = fleet.reconcile(&self.deps.options, snapshot, cost_this_month, entropy);
         if !orders.machines.is_empty() {
             tracing::warn!("there is no leader: this node starts machines itself");
         }
@@ -313,9 +326,9 @@ impl MachineKeeper {
             return;
         }
         let events = std::mem::take(&mut self.unsent_events);
-        let (report, me) = (self.deps.report.clone(), ctx.address());
-        let reporting = async move {
-            let Ok(replies) = report.send(Submit(events.clone())).await else {
+        let (submit_to_leader, me) = (self.deps.submit_to_leader.clone(), ctx.address());
+        let sending = async move {
+            let Ok(replies) = submit_to_leader.send(Submit(events.clone())).await else {
                 return; // the node is stopping
             };
             let events_to_retry = events
@@ -323,7 +336,7 @@ impl MachineKeeper {
                 .zip(replies)
                 .filter_map(|(event, reply)| {
                     let status = reply.err()?;
-                    // Retry if the leader may have been lost. Any other error means that the Event exists or is invalid.
+                    // Retry if the leader may have been lost. Other errors mean that the Event exists or is invalid.
                     let may_succeed = status.code >= 500 || status.code == 429;
                     if !may_succeed && status.reason != "AlreadyExists" {
                         tracing::warn!(
@@ -335,7 +348,7 @@ impl MachineKeeper {
                 });
             me.do_send(UnsentEvents(events_to_retry.collect()));
         };
-        ctx.spawn(reporting.into_actor(self));
+        ctx.spawn(sending.into_actor(self));
     }
 
     /// Submits writes without waiting for the result. If a write fails, the next poll decides again what to write.
@@ -347,7 +360,7 @@ impl MachineKeeper {
 }
 
 /// Asks the cloud to start or stop a machine. For a start, returns its result.
-async fn execute_order(cloud: &dyn Cloud, order: Order) -> Option<(Machine, Started)> {
+async fn execute_order(cloud: &dyn Cloud, order: Order) -> Option<(Machine, StartAnswer)> {
     match order {
         Order::Start(machine) => {
             tracing::info!(
@@ -356,7 +369,7 @@ async fn execute_order(cloud: &dyn Cloud, order: Order) -> Option<(Machine, Star
                 "starting a machine"
             );
             let started = cloud.start(&machine).await;
-            let started = started.unwrap_or_else(|error| Started::Failed(error.to_string()));
+            let started = started.unwrap_or_else(|error| StartAnswer::Failed(error.to_string()));
             Some((machine, started))
         }
         Order::Stop(machine) => {
@@ -388,11 +401,11 @@ impl Handler<MachinesListed> for MachineKeeper {
         if listed.leadership != self.leadership {
             return;
         }
-        self.request_in_flight = false;
+        self.is_polling = false;
         let mut writes = Vec::new();
         if let Some(leading) = &self.leading {
             let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
-            for node in &listed.deleted {
+            for node in &listed.nodes_to_delete {
                 tracing::info!(
                     node = node.name,
                     "removing a node whose machine was deleted"
@@ -404,9 +417,9 @@ impl Handler<MachinesListed> for MachineKeeper {
             Ok(Some(machines)) => {
                 self.is_cloud_failing = false;
                 if self.is_leading {
-                    writes.extend(self.decide(&machines, ctx));
+                    writes.extend(self.reconcile_fleet(&machines, ctx));
                 } else {
-                    self.decide_without_leader(&machines, ctx);
+                    self.reconcile_without_leader(&machines, ctx);
                 }
             }
             Ok(None) if self.deps.options.pools.is_empty() => {}
@@ -437,15 +450,16 @@ impl Handler<StartFinished> for MachineKeeper {
         } = finished;
         tracing::info!(machine = machine.name, ?started, "asked for a machine");
         let is_current = leadership == self.leadership;
-        let (empty, no_voters, no_pods) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
+        let (no_voters, no_pods) = (BTreeSet::new(), BTreeSet::new());
+        let empty_cache = Cache::default();
         let mut throwaway_fleet = Fleet::default();
         let (fleet, cache) = match (&mut self.leading, &mut self.leaderless) {
             (Some(leading), _) if is_current && !was_leaderless => {
                 (&mut leading.fleet, &leading.cache)
             }
-            (_, Some((_, fleet))) if is_current && was_leaderless => (fleet, &empty),
+            (_, Some((_, fleet))) if is_current && was_leaderless => (fleet, &empty_cache),
             // There is a leader again, and its `Fleet` does not know about this start. Only the Events are needed.
-            _ if was_leaderless => (&mut throwaway_fleet, &empty),
+            _ if was_leaderless => (&mut throwaway_fleet, &empty_cache),
             _ => return,
         };
         let snapshot = FleetSnapshot {
@@ -456,7 +470,7 @@ impl Handler<StartFinished> for MachineKeeper {
             now: self.deps.clock.wall(),
         };
         let entropy = &mut self.deps.entropy;
-        let events = fleet.on_started(&machine, &started, snapshot, entropy);
+        let events = fleet.on_start_answer(&machine, &started, snapshot, entropy);
         let events = events.into_iter().collect();
         if was_leaderless {
             self.queue_events(events);
@@ -478,12 +492,13 @@ impl Handler<CacheGrew> for MachineKeeper {
     type Result = ();
 
     fn handle(&mut self, CacheGrew { cache, changes, .. }: CacheGrew, _: &mut Self::Context) {
-        let leading = self.leading.get_or_insert_with(|| Leading {
+        let leading = self.leading.get_or_insert_with(|| LeaderState {
             cache: Cache::default(),
             pending: BTreeSet::new(),
             fleet: Fleet::default(),
             ledger: Ledger::default(),
-            written: (Timestamp::default(), usize::MAX),
+            ledger_written_at: Timestamp::default(),
+            running_at_last_write: usize::MAX,
             stopped: BTreeSet::new(),
         });
         leading.apply_changes(cache, &changes);
@@ -495,7 +510,7 @@ impl Handler<CacheBegan> for MachineKeeper {
 
     fn handle(&mut self, _: CacheBegan, _: &mut Self::Context) {
         self.leadership += 1;
-        self.request_in_flight = false;
+        self.is_polling = false;
         if let Some(leading) = &mut self.leading {
             leading.ledger = Ledger::read(&leading.cache);
         }
@@ -518,7 +533,7 @@ impl Handler<CacheEnded> for MachineKeeper {
 
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
         self.leadership += 1;
-        (self.is_leading, self.request_in_flight) = (false, false);
+        (self.is_leading, self.is_polling) = (false, false);
         self.leading = None;
         self.deps.metrics.reset();
     }

@@ -22,11 +22,13 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::resource::kinds::registry::{self, Kind};
-use crate::resource::request::{MANIFESTS, time};
+use crate::resource::request::{MANIFESTS_USER, time};
 use crate::resource::{PatchType, Reply, Request, Status, Verb, Writer};
 use crate::store::View;
 
-const WRITER: Writer = Writer { user: MANIFESTS };
+const WRITER: Writer = Writer {
+    user: MANIFESTS_USER,
+};
 /// The namespace for an object that does not specify a namespace, as in kubectl.
 const NAMESPACE_DEFAULT: &str = "default";
 /// Namespace of the ConfigMap that marks that the manifests were applied.
@@ -42,9 +44,8 @@ const RETRY_DELAY_MS: u64 = 500;
 /// One object of a manifest.
 #[derive(Clone, Debug)]
 pub struct Manifest {
-    /// Where the object was read, for use in messages. For example: `web.yaml, document 2`.
+    /// The file and document from which the object was read, for use in messages. For example: `web.yaml, document 2`.
     pub place: String,
-    /// Its kind.
     kind: &'static Kind,
     namespace: String,
     name: String,
@@ -70,20 +71,20 @@ pub enum ManifestError {
 impl Manifest {
     /// Reads a manifest from a document.
     pub fn new(place: String, object: Value) -> Result<Self, ManifestError> {
-        let text = |pointer: &str, field| {
+        let required_text = |pointer: &str, field| {
             let text = object.pointer(pointer).and_then(Value::as_str);
             let text = text.filter(|text| !text.is_empty());
             text.map(str::to_owned).ok_or(ManifestError::Missing(field))
         };
-        let api_version = text("/apiVersion", "apiVersion")?;
-        let kind = text("/kind", "kind")?;
-        let name = text("/metadata/name", "metadata.name")?;
-        let mut served = registry::kinds().iter();
-        let served = served.find(|row| row.kind == kind && row.api_version() == api_version);
-        let kind = served.ok_or(ManifestError::NotServed { api_version, kind })?;
-        let namespace = match text("/metadata/namespace", "") {
+        let api_version = required_text("/apiVersion", "apiVersion")?;
+        let kind = required_text("/kind", "kind")?;
+        let name = required_text("/metadata/name", "metadata.name")?;
+        let mut kinds = registry::kinds().iter();
+        let served_kind = kinds.find(|row| row.kind == kind && row.api_version() == api_version);
+        let kind = served_kind.ok_or(ManifestError::NotServed { api_version, kind })?;
+        let namespace = match required_text("/metadata/namespace", "") {
             _ if !kind.namespaced => String::new(),
-            named => named.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
+            specified => specified.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
         };
         Ok(Self {
             place,
@@ -101,7 +102,7 @@ impl Manifest {
 
     /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. The account's
     /// tokens contain the UID, so the tokens stay valid in every cluster with the same secret.
-    fn create(&self, secret: Option<&ClusterSecret>) -> Request {
+    fn create_request(&self, secret: Option<&ClusterSecret>) -> Request {
         let (resource, mut object) = (self.kind.resource_name(), self.object.clone());
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.remove("uid");
@@ -118,7 +119,7 @@ impl Manifest {
         WRITER.create(resource, &self.namespace, object)
     }
 
-    fn merge(&self) -> Request {
+    fn merge_request(&self) -> Request {
         let verb = Verb::Patch(PatchType::Merge, self.object.clone());
         let resource = self.kind.resource_name();
         WRITER.request(resource, &self.namespace, Some(&self.name), verb)
@@ -138,7 +139,7 @@ pub struct Dependencies {
     pub network: std::rc::Rc<dyn Network>,
     /// The clock for the marker ConfigMap and for Events.
     pub clock: std::rc::Rc<dyn Clock>,
-    /// For the names of Events.
+    /// Random numbers for the names of Events.
     pub entropy: Entropy,
 }
 
@@ -149,8 +150,8 @@ pub struct Manifests {
 }
 
 impl Manifests {
-    /// An actor that is idle until this node leads. It applies the manifests in the given order, except that namespaces
-    /// come first.
+    /// Creates an actor that is idle until this node leads. The actor applies the manifests in the given order, except
+    /// that namespaces come first.
     pub fn new(mut deps: Dependencies) -> Self {
         deps.manifests
             .sort_by_key(|manifest| !manifest.is_namespace());
@@ -189,6 +190,7 @@ impl Handler<LostLeadership> for Manifests {
 }
 
 impl Dependencies {
+    /// Applies all manifests and writes the marker, unless this epoch has a marker or began with a recovery.
     async fn apply_all(mut self, view: View) {
         // No answer means that the node is stopping.
         let Ok(Some((cluster, _))) = self.peer.send(GetStatus).await else {
@@ -196,8 +198,9 @@ impl Dependencies {
         };
         let epoch = cluster.epoch;
         let marker = marker_name(epoch);
-        let recovered = crate::actors::epoch::recovery_record::find(&view, epoch).is_some();
-        if recovered {
+        let began_with_recovery =
+            crate::actors::epoch::recovery_record::find(&view, epoch).is_some();
+        if began_with_recovery {
             return;
         }
         if let Some(record) = view.get(&marker_key(&marker)) {
@@ -243,13 +246,13 @@ impl Dependencies {
         let mut last_error = None;
         for _ in 0..ATTEMPTS_MAX {
             let secret = self.network.secret();
-            let status = match self.submit(manifest.create(secret.as_ref())).await {
+            let result = match self.submit(manifest.create_request(secret.as_ref())).await {
                 Err(status) if status.reason == "AlreadyExists" => {
-                    self.submit(manifest.merge()).await
+                    self.submit(manifest.merge_request()).await
                 }
-                created => created,
+                create_result => create_result,
             };
-            match status {
+            match result {
                 Ok(reply) => {
                     for warning in reply.warnings {
                         tracing::warn!(
@@ -330,15 +333,15 @@ mod tests {
             let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "uid": "x"}});
             let manifest = Manifest::new(String::new(), account).unwrap();
             let secret = ClusterSecret::parse(&half_of_secret.repeat(2)).unwrap();
-            match manifest.create(Some(&secret)).verb {
+            match manifest.create_request(Some(&secret)).verb {
                 Verb::Create(object) => object["metadata"]["uid"].as_str().unwrap().to_owned(),
                 other => panic!("{other:?}"),
             }
         };
-        let [one, other] = ["0123456789abcdef", "fedcba9876543210"];
-        assert_eq!(uid("ci", one), uid("ci", one));
-        assert_ne!(uid("ci", one), uid("cd", one));
-        assert_ne!(uid("ci", one), uid("ci", other));
-        assert_eq!(uid("ci", one).len(), 36);
+        let [secret, other_secret] = ["0123456789abcdef", "fedcba9876543210"];
+        assert_eq!(uid("ci", secret), uid("ci", secret));
+        assert_ne!(uid("ci", secret), uid("cd", secret));
+        assert_ne!(uid("ci", secret), uid("ci", other_secret));
+        assert_eq!(uid("ci", secret).len(), 36, "the UID should be a UUID");
     }
 }

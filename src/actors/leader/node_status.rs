@@ -7,7 +7,7 @@
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::clocks::ClockWatch;
+use super::clocks::ClockSkewMonitor;
 use crate::actors::metrics::ClusterMetrics;
 use crate::actors::protocol::node_messages::NodeDescription;
 use crate::agent::Resource;
@@ -27,7 +27,7 @@ pub(super) fn node_status(
     name: &str,
     machine: &Machine,
     description: &NodeDescription,
-    clock: &ClockWatch,
+    clock: &ClockSkewMonitor,
 ) -> Value {
     let mut resources = json!({
         "cpu": format!("{}m", description.cpu_millis),
@@ -106,8 +106,8 @@ fn pressure_condition(resource: Resource, description: &NodeDescription) -> Valu
     json!({ "type": resource.condition(), "status": status, "reason": reason, "message": message })
 }
 
-/// Sets the conditions' heartbeat times, and the transition times of pressure conditions that differ from `before`.
-/// The caller sets the transition time of `Ready`, the first condition.
+/// Sets the conditions' heartbeat times, and the transition time of each condition that differs from the previous
+/// status, `before`. The exception is `Ready`, the first condition: the caller sets its transition time.
 pub(super) fn set_condition_times(status: &mut Value, before: Option<&Value>, now: &Value) {
     let conditions = status["conditions"].as_array_mut();
     for (index, condition) in conditions.into_iter().flatten().enumerate() {
@@ -123,16 +123,17 @@ pub(super) fn set_condition_times(status: &mut Value, before: Option<&Value>, no
 /// Turns the CPU time that a node's pods have used into a rate.
 #[derive(Default)]
 pub(super) struct UsageMeter {
-    last: Option<(Instant, u64)>,
+    /// The time of the last sample, and the total CPU time in nanoseconds that the pods had used by then.
+    last_sample: Option<(Instant, u64)>,
 }
 
 impl UsageMeter {
     /// Removes a node's metrics, because the node is gone or another session takes over.
     pub(super) fn forget(node: &str, metrics: &ClusterMetrics) {
-        // A node that was never observed has no metrics.
+        // Errors are ignored, because a node that never reported its usage has no metrics to remove.
         let _ = metrics.cpu.remove_label_values(&[node]);
         let _ = metrics.memory.remove_label_values(&[node]);
-        let _ = metrics.clocks.remove_label_values(&[node]);
+        let _ = metrics.clock_offsets.remove_label_values(&[node]);
         metrics.usage.send_modify(|usage| drop(usage.remove(node)));
     }
 
@@ -157,14 +158,16 @@ impl UsageMeter {
         let memory: u64 = containers().map(|usage| usage.memory_bytes).sum();
         metrics.memory.with_label_values(&[node]).set(memory as i64);
         let now = Instant::now();
-        if let Some((then, before)) = self.last.replace((now, cpu)) {
-            let seconds = (now - then).as_secs_f64();
+        if let Some((sampled_at, previous_cpu)) = self.last_sample.replace((now, cpu)) {
+            let seconds = (now - sampled_at).as_secs_f64();
             // The sum drops when a pod ends. If the sum has dropped, the rate is not updated.
-            if let (Some(used), true) = (cpu.checked_sub(before), seconds > 0.0) {
+            if let Some(used_nanos) = cpu.checked_sub(previous_cpu)
+                && seconds > 0.0
+            {
                 metrics
                     .cpu
                     .with_label_values(&[node])
-                    .set(used as f64 / 1e9 / seconds);
+                    .set(used_nanos as f64 / 1e9 / seconds);
             }
         }
     }
@@ -208,6 +211,7 @@ mod tests {
             tokio::time::advance(Duration::from_secs(2)).await;
         }
         let cpu = metrics.cpu.with_label_values(&["n"]).get();
+        // The pod used 4 s of CPU time in 4 s.
         assert!((cpu - 1.0).abs() < 0.01, "{cpu}");
     }
 }

@@ -27,7 +27,7 @@ use crate::control::metric_queries;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::env::workers::{LONG_BYTES_MIN, Workers};
+use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::Cache;
 use crate::resource::cache::Cached;
 use crate::resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Subject};
@@ -38,16 +38,16 @@ use crate::store::View;
 const READ_INTERVAL: Duration = Duration::from_secs(15);
 /// The timeout for reading all metrics that are due.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay between a change of an autoscaler and the next read, so that many changes cause only one read. Most
-/// changes are only status updates.
+/// The delay between a change of an autoscaler and the next read, so that many changes cause only one read. Autoscalers
+/// change often, because their status is updated.
 const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
-/// The maximum number of concurrent requests to each of the two metrics APIs.
+/// The maximum number of concurrent requests to each of the two metrics APIs (custom and external).
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// The client for extension API servers that provide metrics.
 #[derive(Clone)]
 pub struct MetricServers {
-    /// Connects to the servers.
+    /// Connects to the servers. They are reached in the same way as admission webhooks.
     pub servers: Webhooks,
     /// Signs the client certificate that the servers trust.
     pub signer: Signer,
@@ -60,9 +60,9 @@ pub struct MetricServers {
 impl MetricServers {
     /// Reads a metric. `view` is used to find the APIService and the endpoints of its Service.
     pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
-        let (server, target) = query.server_and_path(view)?;
+        let (server, path) = query.server_and_path(view)?;
         let fetch = async {
-            let request = hyper::Request::get(target).header("accept", "application/json");
+            let request = hyper::Request::get(path).header("accept", "application/json");
             let mut request = request
                 .body(Full::<Bytes>::default())
                 .map_err(io::Error::other)?;
@@ -79,7 +79,7 @@ impl MetricServers {
         };
         let answer: io::Result<Value> = fetch.await;
         let answer = answer.map_err(|error| format!("{}: {error}", server.name))?;
-        query.read(&answer)
+        query.parse_response(&answer)
     }
 
     /// Reads metrics, and gives up on those that take too long.
@@ -89,7 +89,7 @@ impl MetricServers {
         queries: Vec<MetricQuery>,
     ) -> BTreeMap<MetricQuery, Readings> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        let read = async |queries: Vec<MetricQuery>| -> Vec<(MetricQuery, Readings)> {
+        let read_group = async |queries: Vec<MetricQuery>| -> Vec<(MetricQuery, Readings)> {
             let readings = stream::iter(queries).map(async |query| {
                 let readings = timeout_at(deadline, self.read(view, &query)).await;
                 let timed_out = || {
@@ -106,15 +106,15 @@ impl MetricServers {
         // Custom and external metrics come from different servers. If one server hangs, the other is still read.
         let is_external = |query: &MetricQuery| query.subject == Subject::External;
         let (external, custom) = queries.into_iter().partition(is_external);
-        let (external, custom) = join(read(external), read(custom)).await;
+        let (external, custom) = join(read_group(external), read_group(custom)).await;
         external.into_iter().chain(custom).collect()
     }
 }
 
-/// Metrics were read.
+/// The metrics servers have answered, or have timed out.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct MetricsRead {
+struct MetricsFetched {
     leadership: u64,
     readings: BTreeMap<MetricQuery, Readings>,
 }
@@ -122,7 +122,7 @@ struct MetricsRead {
 /// The actor that fetches the metrics.
 pub struct MetricsReader {
     servers: MetricServers,
-    workers: Workers,
+    workers: WorkerThreads,
     /// Returns the newest view of the store, in which the APIServices are looked up.
     view: Box<dyn Fn() -> Option<View>>,
     publisher: watch::Sender<OutsideMetrics>,
@@ -134,7 +134,7 @@ pub struct MetricsReader {
     /// When all metrics are read again.
     next_full_read: Duration,
     timer: Option<SpawnHandle>,
-    /// Whether the timer ends within [`DEBOUNCE_DELAY`].
+    /// Whether the timer fires within [`DEBOUNCE_DELAY`].
     is_debouncing: bool,
 }
 
@@ -147,7 +147,7 @@ impl MetricsReader {
         let (publisher, receiver) = watch::channel(OutsideMetrics::default());
         let reader = Self {
             servers,
-            workers: Workers::none(),
+            workers: WorkerThreads::none(),
             view: Box::new(view),
             publisher,
             leadership: 0,
@@ -162,7 +162,7 @@ impl MetricsReader {
 
     /// Sets the worker threads on which the reader looks through the autoscalers.
     #[must_use]
-    pub fn with_workers(self, workers: Workers) -> Self {
+    pub fn with_workers(self, workers: WorkerThreads) -> Self {
         Self { workers, ..self }
     }
 
@@ -177,23 +177,24 @@ impl MetricsReader {
         }
         let (cache, workers, leadership) = (cache.clone(), self.workers.clone(), self.leadership);
         self.is_reading = true;
+        // The size `LONG_BYTES_MIN` makes the job always run on a worker thread.
         let job = move || metric_queries(&cache);
         let queries = async move { workers.run(LONG_BYTES_MIN, job).await };
         ctx.spawn(queries.into_actor(self).map(move |queries, reader, ctx| {
             if reader.leadership == leadership {
                 reader.is_reading = false;
-                reader.read_if_due(queries.unwrap_or_default(), ctx);
+                reader.send_due_queries(queries.unwrap_or_default(), ctx);
             }
         }));
     }
 
     /// Sends the queries that are due. A new query is due at once, and all queries are due every [`READ_INTERVAL`].
-    fn read_if_due(&mut self, queries: BTreeSet<MetricQuery>, ctx: &mut Context<Self>) {
-        let mut current = BTreeMap::clone(&self.publisher.borrow());
-        current.retain(|query, _| queries.contains(query));
+    fn send_due_queries(&mut self, queries: BTreeSet<MetricQuery>, ctx: &mut Context<Self>) {
+        let mut readings = BTreeMap::clone(&self.publisher.borrow());
+        readings.retain(|query, _| queries.contains(query));
         let view = (!queries.is_empty()).then(&self.view).flatten();
         let Some(view) = view else {
-            self.publish(current);
+            self.publish(readings);
             // Check again later, because an autoscaler's workload may not exist yet.
             self.schedule_read(READ_INTERVAL, ctx);
             return;
@@ -204,9 +205,9 @@ impl MetricsReader {
             self.next_full_read = now + READ_INTERVAL;
         }
         self.schedule_read(self.next_full_read.saturating_sub(now), ctx);
-        let is_due = |query: &MetricQuery| all_are_due || !current.contains_key(query);
+        let is_due = |query: &MetricQuery| all_are_due || !readings.contains_key(query);
         let due_queries: Vec<MetricQuery> = queries.into_iter().filter(is_due).collect();
-        self.publish(current);
+        self.publish(readings);
         if due_queries.is_empty() {
             return;
         }
@@ -214,7 +215,7 @@ impl MetricsReader {
         let (servers, leadership, me) = (self.servers.clone(), self.leadership, ctx.address());
         let read = async move {
             let readings = servers.read_all(&view, due_queries).await;
-            me.do_send(MetricsRead {
+            me.do_send(MetricsFetched {
                 leadership,
                 readings,
             });
@@ -222,7 +223,8 @@ impl MetricsReader {
         ctx.spawn(read.into_actor(self));
     }
 
-    /// Schedules the next read after `delay`. Replaces an earlier timer, unless it ends within [`DEBOUNCE_DELAY`].
+    /// Schedules the next read after `delay`. Replaces the current timer, unless that timer fires within
+    /// [`DEBOUNCE_DELAY`].
     fn schedule_read(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         if self.is_debouncing {
             return;
@@ -237,11 +239,11 @@ impl MetricsReader {
         }));
     }
 
-    fn publish(&self, current: BTreeMap<MetricQuery, Readings>) {
+    fn publish(&self, readings: BTreeMap<MetricQuery, Readings>) {
         self.publisher.send_if_modified(|published| {
-            let is_new = **published != current;
+            let is_new = **published != readings;
             if is_new {
-                *published = Arc::new(current);
+                *published = Arc::new(readings);
             }
             is_new
         });
@@ -260,17 +262,17 @@ impl Actor for MetricsReader {
     type Context = Context<Self>;
 }
 
-impl Handler<MetricsRead> for MetricsReader {
+impl Handler<MetricsFetched> for MetricsReader {
     type Result = ();
 
-    fn handle(&mut self, message: MetricsRead, ctx: &mut Context<Self>) {
+    fn handle(&mut self, message: MetricsFetched, ctx: &mut Context<Self>) {
         if message.leadership != self.leadership {
             return;
         }
         self.is_reading = false;
-        let mut current = BTreeMap::clone(&self.publisher.borrow());
-        current.extend(message.readings);
-        self.publish(current);
+        let mut readings = BTreeMap::clone(&self.publisher.borrow());
+        readings.extend(message.readings);
+        self.publish(readings);
         self.read_due_metrics(ctx);
     }
 }

@@ -18,7 +18,7 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio::time::Instant;
 
-use super::effort::Effort;
+use super::effort::SlowStepDetector;
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
 use crate::actors::epoch::initial_state::InitialState;
@@ -26,7 +26,7 @@ use crate::actors::protocol::messages::Submit;
 use crate::control::EventFilter;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::{Workers, contain};
+use crate::env::workers::{WorkerThreads, catch_panic};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
 use crate::schedule::{
@@ -39,13 +39,13 @@ use crate::store::Revision;
 const PLANS_IN_FLIGHT_MAX: usize = 2;
 /// Estimates the cost of checking one node for one pod: it takes as long as parsing this many bytes.
 const BYTES_PER_NODE_CHECK: usize = 32;
-/// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
+/// The shortest delay of the timer, so that the actor does not run in a busy loop while the clock stands still.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// After a recovery, a new leader waits this long before it schedules pods that had no node when the epoch began. Such
-/// a pod may already run somewhere, because its binding may have been lost. After the wait, every node has reported
-/// its pods or counts as silent. The extra 2 s are for writing the last report. The wait is shorter than the 15 s after
-/// which a silent node's pods are replaced.
+/// a pod may already run somewhere, because its binding may have been lost. After the wait, every node has reported its
+/// pods or counts as silent. The extra 2 s are for storing the last reported pods. The wait is shorter than the 15 s
+/// after which a silent node's pods are replaced.
 const RECOVERY_HOLD_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
 
 /// A plan is ready.
@@ -80,10 +80,10 @@ struct Attempt {
 /// Finds nodes for pods, while this node leads.
 pub struct Scheduler {
     submit: Recipient<Submit>,
-    workers: Workers,
+    workers: WorkerThreads,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    filter: EventFilter,
+    event_filter: EventFilter,
     /// Incremented when leadership begins and when it ends, so that answers from an earlier leadership are recognised.
     leadership: u64,
     /// The state for a cache that is being filled; never set together with `leading`.
@@ -95,6 +95,7 @@ pub struct Scheduler {
 /// The state that exists only while this node leads.
 struct LeaderState {
     cache: Cache,
+    /// The scheduler's model of the nodes and of the pods on them.
     cluster: Cluster,
     pending: PendingPods,
     /// The PersistentVolumeClaims of the pending pods.
@@ -102,16 +103,16 @@ struct LeaderState {
     /// Pods whose claims changed while they were being scheduled. If no node was found, they are retried at once.
     pods_with_changed_claims: BTreeSet<ObjectKey>,
     /// The revision up to which `cache` reflects the store.
-    applied: Revision,
-    /// Pods whose bindings were committed at a revision that the cache has not reached yet. If a pod with that name
-    /// still has no node at that revision, it is a new pod, and is scheduled.
+    cache_revision: Revision,
+    /// Pods whose bindings were committed at a revision that the cache has not reached yet. If the pod has no node when
+    /// the cache gets there, it is a new pod with the same name, and is scheduled.
     bound_by_revision: BTreeMap<Revision, Vec<ObjectKey>>,
     /// UIDs of pods that are not scheduled before [`RECOVERY_HOLD_MS`] have passed.
     held_pods: BTreeSet<String>,
     /// Whether a plan is being made.
     is_planning: bool,
-    effort: Effort,
-    in_flight: usize,
+    slow_steps: SlowStepDetector,
+    plans_in_flight: usize,
 }
 
 impl LeaderState {
@@ -123,18 +124,18 @@ impl LeaderState {
             pending: PendingPods::default(),
             claims: AwaitedClaims::default(),
             pods_with_changed_claims: BTreeSet::new(),
-            applied: 0,
+            cache_revision: 0,
             bound_by_revision: BTreeMap::new(),
             held_pods,
             is_planning: false,
-            effort: Effort::default(),
-            in_flight: 0,
+            slow_steps: SlowStepDetector::default(),
+            plans_in_flight: 0,
         }
     }
 
     /// Applies changes. Returns which unschedulable pods should be retried.
     fn apply_changes(&mut self, cache: Cache, changes: &[Change], now: Duration) -> Retry {
-        self.applied = cache.revision();
+        self.cache_revision = cache.revision();
         self.cache = cache;
         let mut retry = Retry::None;
         for change in changes {
@@ -180,14 +181,14 @@ impl LeaderState {
 }
 
 impl Scheduler {
-    /// A scheduler that writes through `submit`.
+    /// Creates a scheduler that writes through `submit`.
     pub fn new(submit: Recipient<Submit>, clock: Rc<dyn Clock>, entropy: Entropy) -> Self {
         Self {
             submit,
-            workers: Workers::none(),
+            workers: WorkerThreads::none(),
             clock,
             entropy,
-            filter: EventFilter::default(),
+            event_filter: EventFilter::default(),
             leadership: 0,
             loading: None,
             leading: None,
@@ -197,35 +198,35 @@ impl Scheduler {
 
     /// Sets the worker threads on which plans are made in a cluster with many nodes.
     #[must_use]
-    pub fn with_workers(self, workers: Workers) -> Self {
+    pub fn with_workers(self, workers: WorkerThreads) -> Self {
         Self { workers, ..self }
     }
 
     /// Starts a plan for the pods that are due, and sets the timer for the pods that are due later.
-    fn turn(&mut self, ctx: &mut Context<Self>) {
+    fn schedule_due_pods(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let may_plan = |leading: &&mut LeaderState| {
-            !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX
+            !leading.is_planning && leading.plans_in_flight < PLANS_IN_FLIGHT_MAX
         };
         if let Some(leading) = self.leading.as_mut().filter(may_plan) {
             let pods = leading.take_due_pods(now);
             if !pods.is_empty() {
                 leading.is_planning = true;
-                self.plan(pods, ctx);
+                self.start_plan(pods, ctx);
             }
         }
         self.set_timer(now, ctx);
     }
 
     /// Makes a plan. With many nodes, one pod may take seconds, so the plan is then made outside of Raft's thread.
-    fn plan(&self, pods: Vec<(ObjectKey, Arc<Pod>)>, ctx: &mut Context<Self>) {
+    fn start_plan(&self, pods: Vec<(ObjectKey, Arc<Pod>)>, ctx: &mut Context<Self>) {
         let Some(leading) = &self.leading else {
             return;
         };
-        let cluster = leading.cluster.with_storage(&leading.cache);
+        let cluster = leading.cluster.with_cache(&leading.cache);
         let seed = self.entropy.clone().next_u64();
         let bytes = estimate_checks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
-        let bytes = leading.effort.work_size(bytes, self.clock.now());
+        let bytes = leading.slow_steps.work_size(bytes, self.clock.now());
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
             let job = move || {
@@ -318,8 +319,8 @@ impl Scheduler {
     /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan picks the same victims.
     fn preempt(&mut self, preemptions: &[Preemption]) {
         let Some(leading) = &self.leading else { return };
-        let (wall, mut requests, mut preemption_events) =
-            (self.clock.wall(), Vec::new(), Vec::new());
+        let wall = self.clock.wall();
+        let (mut requests, mut preemption_events) = (Vec::new(), Vec::new());
         for Preemption { pod, node, victims } in preemptions {
             let preemptor = leading.cache.get::<Pod>(pod);
             for key in victims {
@@ -332,19 +333,18 @@ impl Scheduler {
             }
         }
         if !requests.is_empty() {
-            requests.extend(
-                self.filter
-                    .retain_allowed(preemption_events, self.clock.now()),
-            );
+            let now = self.clock.now();
+            requests.extend(self.event_filter.retain_allowed(preemption_events, now));
             self.submit.do_send(Submit(requests));
         }
     }
 
-    fn send(&mut self, attempts: Vec<Attempt>, requests: Vec<Request>, ctx: &mut Context<Self>) {
+    fn submit_plan(&mut self, planned: Vec<(Attempt, Request)>, ctx: &mut Context<Self>) {
+        let (attempts, requests): (Vec<Attempt>, Vec<Request>) = planned.into_iter().unzip();
         let Some(leading) = self.leading.as_mut().filter(|_| !requests.is_empty()) else {
             return;
         };
-        leading.in_flight += 1;
+        leading.plans_in_flight += 1;
         let answer = self.submit.send(Submit(requests));
         let (leadership, me) = (self.leadership, ctx.address());
         let wait = async move {
@@ -363,33 +363,33 @@ impl Scheduler {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        // While too many plans are in flight, no timer is needed, because `turn` runs when their replies arrive.
+        // No timer is needed while a plan cannot start, because `schedule_due_pods` runs when an earlier plan ends.
         let leading = self.leading.as_ref();
         let may_plan = |leading: &&LeaderState| {
-            !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX
+            !leading.is_planning && leading.plans_in_flight < PLANS_IN_FLIGHT_MAX
         };
         let leading = leading.filter(may_plan);
         let due = leading.and_then(|leading| leading.pending.next_due());
         if let Some(due) = due {
             let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
-            self.timer = Some(ctx.run_later(wait, Self::turn));
+            self.timer = Some(ctx.run_later(wait, Self::schedule_due_pods));
         }
     }
 }
 
-/// Plans these pods. If the planner panics, each pod is planned alone. In this way, one bad pod cannot crash every
-/// leader in turn, and cannot block the other pods.
+/// Plans these pods. If the planner panics, each pod is planned alone. In this way, one bad pod cannot crash one leader
+/// after another, and cannot block the other pods.
 fn plan_catching_panics(
     mut cluster: Cluster,
     pods: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut StdRng,
 ) -> Plan {
-    if let Ok(plan) = contain(|| plan(&cluster, pods, entropy)) {
+    if let Ok(plan) = catch_panic(|| plan(&cluster, pods, entropy)) {
         return plan;
     }
     let mut combined = Plan::default();
     for pod in pods {
-        let Ok(plan) = contain(|| plan(&cluster, std::slice::from_ref(pod), entropy)) else {
+        let Ok(plan) = catch_panic(|| plan(&cluster, std::slice::from_ref(pod), entropy)) else {
             combined.postponed.push(pod.0.clone());
             continue;
         };
@@ -400,7 +400,7 @@ fn plan_catching_panics(
         combined.unschedulable.extend(plan.unschedulable);
         combined.postponed.extend(plan.postponed);
         combined.awaiting_volumes.extend(plan.awaiting_volumes);
-        combined.selections.extend(plan.selections);
+        combined.selected_nodes.extend(plan.selected_nodes);
         combined.preemptions.extend(plan.preemptions);
     }
     combined
@@ -428,11 +428,8 @@ impl Handler<CacheBegan> for Scheduler {
     fn handle(&mut self, _: CacheBegan, ctx: &mut Context<Self>) {
         self.leadership += 1;
         self.leading = self.loading.take();
-        if self
-            .leading
-            .as_ref()
-            .is_some_and(|leading| !leading.held_pods.is_empty())
-        {
+        let has_held_pods = |leading: &LeaderState| !leading.held_pods.is_empty();
+        if self.leading.as_ref().is_some_and(has_held_pods) {
             let leadership = self.leadership;
             ctx.run_later(
                 Duration::from_millis(RECOVERY_HOLD_MS),
@@ -443,7 +440,7 @@ impl Handler<CacheBegan> for Scheduler {
                 },
             );
         }
-        self.turn(ctx);
+        self.schedule_due_pods(ctx);
     }
 }
 
@@ -470,12 +467,13 @@ impl Handler<CacheChanged> for Scheduler {
             Retry::WithPodRules => leading.pending.on_new_neighbour(now),
             Retry::All => leading.pending.on_capacity_freed(),
         }
-        let later = leading.bound_by_revision.split_off(&(leading.applied + 1));
-        let reached = std::mem::replace(&mut leading.bound_by_revision, later);
-        for key in reached.into_values().flatten() {
+        let next_revision = leading.cache_revision + 1;
+        let not_in_cache = leading.bound_by_revision.split_off(&next_revision);
+        let in_cache = std::mem::replace(&mut leading.bound_by_revision, not_in_cache);
+        for key in in_cache.into_values().flatten() {
             self.finish_binding(&key, now);
         }
-        self.turn(ctx);
+        self.schedule_due_pods(ctx);
     }
 }
 
@@ -488,8 +486,9 @@ impl Handler<Planned> for Scheduler {
             return;
         };
         leading.is_planning = false;
-        leading.effort.record_step(message.took, now);
-        let selections = message.plan.selections.iter();
+        leading.slow_steps.record_step(message.took, now);
+        // A selection tells the provisioner on which node a claim needs its volume.
+        let selections = message.plan.selected_nodes.iter();
         let selections = selections.map(|(claim, node)| select_node(claim, node));
         let selections: Vec<Request> = selections.collect();
         if !selections.is_empty() {
@@ -498,9 +497,8 @@ impl Handler<Planned> for Scheduler {
         }
         self.preempt(&message.plan.preemptions);
         let planned = self.build_attempts(&message.pods, message.plan, now);
-        let (attempts, requests) = planned.into_iter().unzip();
-        self.send(attempts, requests, ctx);
-        self.turn(ctx);
+        self.submit_plan(planned, ctx);
+        self.schedule_due_pods(ctx);
     }
 }
 
@@ -511,7 +509,7 @@ impl Handler<Submitted> for Scheduler {
         let Some(leading) = self.state_of(message.leadership) else {
             return;
         };
-        leading.in_flight -= 1;
+        leading.plans_in_flight -= 1;
         let now = self.clock.now();
         let mut replies = message.replies.into_iter();
         let mut events = Vec::new();
@@ -533,16 +531,16 @@ impl Handler<Submitted> for Scheduler {
                 self.on_binding_result(pod, revision, now);
             }
         }
-        let events = self.filter.retain_allowed(events, now);
+        let events = self.event_filter.retain_allowed(events, now);
         if !events.is_empty() {
             self.submit.do_send(Submit(events));
         }
-        self.turn(ctx);
+        self.schedule_due_pods(ctx);
     }
 }
 
 impl Scheduler {
-    /// Schedules the pods that were held.
+    /// Schedules the pods that were held back after a recovery.
     fn release_held_pods(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -552,10 +550,8 @@ impl Scheduler {
         let pods = pods.filter(|(_, pod)| pod.node_name().is_none());
         let pods = pods.filter_map(|(key, _)| Some((key, leading.cache.get::<Pod>(key)?)));
         let is_held = |pod: &Pod| {
-            pod.metadata
-                .uid
-                .as_ref()
-                .is_some_and(|uid| held_pods.contains(uid))
+            let uid = pod.metadata.uid.as_ref();
+            uid.is_some_and(|uid| held_pods.contains(uid))
         };
         let pods = pods.filter(|(_, pod)| is_held(pod));
         let keys: Vec<_> = pods.map(|(key, _)| key.clone()).collect();
@@ -563,7 +559,7 @@ impl Scheduler {
         for key in &keys {
             leading.update_queue(key, now);
         }
-        self.turn(ctx);
+        self.schedule_due_pods(ctx);
     }
 
     /// Handles the result of a binding. `revision` is the revision of the commit, or `None` if the binding failed.
@@ -572,7 +568,7 @@ impl Scheduler {
             return;
         };
         match revision {
-            Some(revision) if revision > leading.applied => {
+            Some(revision) if revision > leading.cache_revision => {
                 leading
                     .bound_by_revision
                     .entry(revision)
@@ -588,13 +584,13 @@ impl Scheduler {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        leading.cluster.withdraw(&leading.cache, pod);
+        leading.cluster.end_assumption(&leading.cache, pod);
         if leading
             .cache
             .get::<Pod>(pod)
             .is_some_and(|pod| wants_node(pod))
         {
-            leading.pending.bind_failed(pod, now, &mut self.entropy);
+            leading.pending.on_bind_failed(pod, now, &mut self.entropy);
         }
     }
 }

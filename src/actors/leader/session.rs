@@ -1,5 +1,5 @@
 //! [`NodeSession`] is the leader's session with one node. The session dials the node, sends the node its pods, polls
-//! the node for its description (capacity, health and usage), and writes the node's reports to the store.
+//! the node for its description (capacity, health and usage), and writes the reported pod statuses to the store.
 //!
 //! The leader connects to the node, never the reverse (as in Borg). A node that sends nothing for
 //! [`SILENCE_NOT_READY_MS`] is marked as not ready. The node lifecycle controller decides what happens to its pods.
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::clocks::ClockWatch;
+use super::clocks::ClockSkewMonitor;
 use super::node_status::{Machine, UsageMeter};
 use super::usage::PodMeter;
 use crate::actors::membership::last_contact::NodeContact;
@@ -30,11 +30,11 @@ use crate::control::EventFilter;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::frames::Backoff;
-use crate::env::network::{Network, Speaker};
+use crate::env::network::{Network, PeerRole};
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::{ObjectKey, Reply, Request, Status, limits};
 use frames::{PART_BYTES, send_frames, split_into_frames};
-use guard::Guard;
+use guard::WorkerGuard;
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
 use readiness::Readiness;
@@ -55,17 +55,18 @@ mod tests;
 pub(crate) const POLL_MS: u64 = 2_000;
 /// A node that is silent for this long is NotReady.
 pub(super) const SILENCE_NOT_READY_MS: u64 = 10_000;
-/// If polls are not answered for this long, the connection is useless (the node may be using another one).
-/// The connection is replaced before the node counts as silent.
+/// If polls are not answered for this long, the connection is replaced, because the node may be using another
+/// connection. This timeout is shorter than [`SILENCE_NOT_READY_MS`].
 const POLL_TIMEOUT_MS: u64 = 4 * POLL_MS;
 /// How often silence is checked.
 const CHECK_INTERVAL_MS: u64 = 500;
 /// Pause before reports that could not be written are tried again.
 const RETRY_DELAY_MS: u64 = 500;
-/// Longest pause between two attempts to dial, because a node that comes back must receive its pods soon.
+/// The longest pause between two attempts to dial. It is short, because a node that comes back needs its pods soon.
 const DIAL_DELAY_MS_MAX: u64 = 1_000;
-/// The longest dial delay if the wrong node answers at a worker's address. A join token can register hundreds of fake
-/// Nodes, and each dial costs a TLS handshake. A real worker is not delayed: when it restarts, it gets a new session.
+/// The longest dial delay if the wrong node answers at a worker's address. An attacker with a join token can register
+/// hundreds of fake Nodes, and each dial costs a TLS handshake. A real worker is not delayed, because it gets a new
+/// session when it restarts.
 const WRONG_NODE_DELAY_MS_MAX: u64 = 60_000;
 
 /// The maximum number of *held* pods, which a node still runs from an earlier epoch. Real nodes have far fewer.
@@ -73,16 +74,16 @@ const HELD_PODS_MAX: usize = 10_000;
 
 /// The maximum number of messages queued for the node. An assignment with all its frames is one message. If the queue
 /// is full, it is cheaper to reconnect and send everything again.
-const MESSAGES_MAX: usize = 1_024;
+const QUEUED_MESSAGES_MAX: usize = 1_024;
 
-/// Sends pods to the node. Ignored if the session is not open. A partial update is also ignored until the node has
-/// received its full set of pods.
+/// Sends pods to the node. The message is ignored if the session is not open. A partial update is also ignored until
+/// the node has received its full set of pods.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Assign {
     /// True if `upsert` contains all pods of the node, not only the changed pods.
     pub(super) full: bool,
-    /// New or changed ConfigMaps and Secrets that the node's pods read.
+    /// New, changed or deleted objects that the node's pods read, such as ConfigMaps and Secrets.
     pub(super) maps: Vec<WireMap>,
     /// New or changed pods.
     pub(super) upsert: Vec<WireAssignment>,
@@ -92,14 +93,14 @@ pub(super) struct Assign {
     pub(super) poll: bool,
 }
 
-/// Grants the node a lease. Sent after the node's description has arrived and a quorum has confirmed the leader.
-/// Ignored if the session is not open.
+/// Grants the node a lease, which allows the node to run unique pods for a limited time. Sent after the node's
+/// description has arrived and a quorum has confirmed the leader. Ignored if the session is not open.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Acknowledge {
-    /// The sequence number of the description that is acknowledged.
+pub(super) struct GrantLease {
+    /// The sequence number of the description that this lease answers.
     pub(super) number: u64,
-    /// True if no other node can still be running the unique pods assigned to this node.
+    /// Whether the node may start its unique pods. This is true if no other node can still be running them.
     pub(super) start: bool,
 }
 
@@ -128,11 +129,11 @@ pub(super) struct Target {
     /// Whether the node is ready according to the store.
     pub(super) ready: bool,
     /// When the node's machine will be terminated, according to the store.
-    pub(super) notice: Option<Timestamp>,
+    pub(super) terminates_at: Option<Timestamp>,
 }
 
 /// The other actors and the parts of the environment that a session uses.
-pub(super) struct SessionActors {
+pub(super) struct SessionDependencies {
     pub(super) network: Rc<dyn Network>,
     pub(super) clock: Rc<dyn Clock>,
     pub(super) entropy: Entropy,
@@ -146,7 +147,7 @@ pub(super) struct SessionActors {
 /// The actor for the leader's session with one node.
 pub(super) struct NodeSession {
     target: Target,
-    actors: SessionActors,
+    deps: SessionDependencies,
     /// The open connection. Dropping this sender closes it, and then the session dials again.
     outbox: Option<mpsc::Sender<Vec<ToNode>>>,
     opened_at: Instant,
@@ -154,25 +155,26 @@ pub(super) struct NodeSession {
     /// Whether all the node's pods were sent on the open connection. Partial updates are sent only after that.
     has_full_set: bool,
     last_heard: Instant,
-    ready: Readiness,
+    readiness: Readiness,
     /// The status that was last written from the node's own description.
     last_status: Option<Value>,
-    clock: ClockWatch,
-    usage: UsageMeter,
-    pods: PodMeter,
+    clock_skew: ClockSkewMonitor,
+    usage_meter: UsageMeter,
+    pod_meter: PodMeter,
     /// The newest unwritten report of each pod, by UID.
-    reports: BTreeMap<String, PodReport>,
+    pending_reports: BTreeMap<String, PodReport>,
     /// The Node's status to write, if any.
-    status: Option<Value>,
+    pending_status: Option<Value>,
     is_writing: bool,
     /// Checks the node's messages, if it is a worker.
-    guard: Option<Guard>,
-    /// The pods that the node reported as held, before the session was open.
-    held: Vec<HeldPod>,
+    guard: Option<WorkerGuard>,
+    /// The pods from an earlier epoch that the node has reported while the session is opening.
+    held_pods: Vec<HeldPod>,
     /// Rate-limits the Events about pods.
     event_filter: EventFilter,
     /// When the node's machine will be terminated, as this session last wrote it.
-    notice: Option<Timestamp>,
+    terminates_at: Option<Timestamp>,
+    /// The task that writes `terminates_at` to the Node object.
     notice_task: Option<SpawnHandle>,
 }
 
@@ -181,51 +183,51 @@ pub(super) struct NodeSession {
 #[rtype(result = "()")]
 struct Received(ToLeader);
 
-/// The connection ended.
+/// The connection has ended, for this reason.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct SessionClosed(String);
+struct ConnectionClosed(String);
 
 /// A batch of writes was answered.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Written {
+struct WriteFinished {
     status: Option<Value>,
     reports: Vec<PodReport>,
     replies: Vec<Result<Reply, Status>>,
 }
 
 impl NodeSession {
-    pub(super) fn new(target: Target, actors: SessionActors) -> Self {
+    pub(super) fn new(target: Target, deps: SessionDependencies) -> Self {
         Self {
-            ready: Readiness {
+            readiness: Readiness {
                 written: target.ready,
                 stored: target.ready,
             },
-            notice: target.notice,
+            terminates_at: target.terminates_at,
             target,
-            actors,
+            deps,
             outbox: None,
             opened_at: Instant::now(),
             backoff: Backoff::default(),
             has_full_set: false,
             last_heard: Instant::now(),
             last_status: None,
-            clock: ClockWatch::default(),
-            usage: UsageMeter::default(),
-            pods: PodMeter::default(),
-            reports: BTreeMap::new(),
-            status: None,
+            clock_skew: ClockSkewMonitor::default(),
+            usage_meter: UsageMeter::default(),
+            pod_meter: PodMeter::default(),
+            pending_reports: BTreeMap::new(),
+            pending_status: None,
             is_writing: false,
             guard: None,
-            held: Vec::new(),
+            held_pods: Vec::new(),
             event_filter: EventFilter::default(),
             notice_task: None,
         }
     }
 
     fn dial(&mut self, ctx: &mut Context<Self>) {
-        let (network, address) = (self.actors.network.clone(), self.target.address.clone());
+        let (network, address) = (self.deps.network.clone(), self.target.address.clone());
         let (node, token) = (self.target.name.clone(), self.target.token.clone());
         let dialling = async move { dial_node(&*network, &address, &node, token.as_deref()).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
@@ -238,13 +240,13 @@ impl NodeSession {
 
     fn on_dialled(
         &mut self,
-        result: Result<(Connection, Speaker), DialError>,
+        result: Result<(Connection, PeerRole), DialError>,
         ctx: &mut Context<Self>,
     ) {
         match result {
-            Ok(((outbox, inbox), speaker)) => {
-                self.guard = Guard::for_worker(&speaker, &self.target, &*self.actors.network);
-                let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
+            Ok(((outbox, inbox), peer_role)) => {
+                self.guard = WorkerGuard::for_worker(&peer_role, &self.target, &*self.deps.network);
+                let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
                 tokio::task::spawn_local(send_frames(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened_at) = (Some(sender), Instant::now());
                 self.send(ToNode::Open {
@@ -259,11 +261,13 @@ impl NodeSession {
             }
             Err(error) => {
                 tracing::debug!(node = self.target.name, %error, "cannot reach a node");
-                // Members are always dialled again soon, so that restarted seeds do not form a second cluster.
+                // A member is always dialled again soon. If a restarted member heard from no leader, it could
+                // bootstrap a second cluster.
                 let is_wrong_node = error == DialError::OtherNode && self.target.token.is_some();
-                let delay_ms = u64::from(is_wrong_node) * WRONG_NODE_DELAY_MS_MAX;
+                let limit_ms = u64::from(is_wrong_node) * WRONG_NODE_DELAY_MS_MAX;
+                // After a wrong node has answered, the delay grows with the silence. Otherwise the limit is 0.
                 let silence = self.last_heard.elapsed();
-                self.reconnect_later(silence.min(Duration::from_millis(delay_ms)), ctx);
+                self.reconnect_later(silence.min(Duration::from_millis(limit_ms)), ctx);
             }
         }
     }
@@ -271,10 +275,10 @@ impl NodeSession {
     fn reconnect_later(&mut self, delay_min: Duration, ctx: &mut Context<Self>) {
         self.outbox = None;
         self.has_full_set = false;
-        self.held.clear();
+        self.held_pods.clear();
         let delay = self
             .backoff
-            .wait(&mut self.actors.entropy)
+            .next_delay(&mut self.deps.entropy)
             .min(Duration::from_millis(DIAL_DELAY_MS_MAX));
         ctx.run_later(delay.max(delay_min), Self::dial);
     }
@@ -302,7 +306,7 @@ impl NodeSession {
             );
             self.outbox = None;
         }
-        if !self.ready.written
+        if !self.readiness.written
             || self.last_heard.elapsed() < Duration::from_millis(SILENCE_NOT_READY_MS)
         {
             return;
@@ -311,21 +315,21 @@ impl NodeSession {
             node = self.target.name,
             "node silent for {SILENCE_NOT_READY_MS} ms; marked not ready"
         );
-        self.ready.written = false;
+        self.readiness.written = false;
         self.last_status = None;
         let condition = json!({
             "type": "Ready",
             "status": "Unknown",
             "reason": "NodeStatusUnknown",
             "message": format!("nothing heard for {} s", SILENCE_NOT_READY_MS / 1_000),
-            "lastTransitionTime": self.now(),
+            "lastTransitionTime": self.now_text(),
         });
-        self.status = Some(json!({ "conditions": [condition] }));
-        self.write(ctx);
+        self.pending_status = Some(json!({ "conditions": [condition] }));
+        self.write_pending(ctx);
     }
 
-    fn now(&self) -> String {
-        self.actors
+    fn now_text(&self) -> String {
+        self.deps
             .clock
             .wall()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -333,18 +337,18 @@ impl NodeSession {
     }
 
     /// Writes the pending status and reports, one batch at a time, so that an older report never overtakes a newer one.
-    fn write(&mut self, ctx: &mut Context<Self>) {
-        if self.is_writing || (self.reports.is_empty() && self.status.is_none()) {
+    fn write_pending(&mut self, ctx: &mut Context<Self>) {
+        if self.is_writing || (self.pending_reports.is_empty() && self.pending_status.is_none()) {
             return;
         }
         self.is_writing = true;
-        let status = self.status.take();
+        let status = self.pending_status.take();
         let node_patch = status.clone();
         let node_patch = node_patch.map(|status| patch_status(&self.target.name, status));
         let mut requests: Vec<Request> = node_patch.into_iter().collect();
         let (mut reports, mut bytes) = (Vec::new(), 0);
         while requests.len() < SUBMIT_REQUESTS_MAX && (reports.is_empty() || bytes < PART_BYTES) {
-            let Some((_, report)) = self.reports.pop_first() else {
+            let Some((_, report)) = self.pending_reports.pop_first() else {
                 break;
             };
             bytes += report.status.len();
@@ -356,11 +360,11 @@ impl NodeSession {
                 Err(error) => tracing::error!(pod = report.name, %error, "a report is unreadable"),
             }
         }
-        let (submit, me) = (self.actors.submit.clone(), ctx.address());
+        let (submit, me) = (self.deps.submit.clone(), ctx.address());
         let writing = async move {
-            // No answer means that the node is stopping.
+            // No answer means that the leader's own node is stopping.
             if let Ok(replies) = submit.send(Submit(requests)).await {
-                me.do_send(Written {
+                me.do_send(WriteFinished {
                     status,
                     reports,
                     replies,
@@ -381,7 +385,7 @@ fn report_request(report: &PodReport) -> Result<Request, serde_json::Error> {
     Ok(report_pod(&key, &report.uid, status))
 }
 
-/// The reason of a 413 rejection. A retry fails in the same way until the object changes.
+/// The reason in a response with the HTTP status 413. A retry fails in the same way until the object changes.
 const TOO_LARGE: &str = "RequestEntityTooLarge";
 
 /// Whether a rejected write should be retried. A retry is useless if the object was deleted or replaced, or if the
@@ -417,10 +421,10 @@ impl Actor for NodeSession {
     }
 }
 
-impl Handler<SessionClosed> for NodeSession {
+impl Handler<ConnectionClosed> for NodeSession {
     type Result = ();
 
-    fn handle(&mut self, SessionClosed(reason): SessionClosed, ctx: &mut Self::Context) {
+    fn handle(&mut self, ConnectionClosed(reason): ConnectionClosed, ctx: &mut Self::Context) {
         tracing::debug!(node = self.target.name, reason, "the session ended");
         self.reconnect_later(Duration::ZERO, ctx);
     }
@@ -444,13 +448,12 @@ impl Handler<Received> for NodeSession {
             None => message,
         };
         self.last_heard = Instant::now();
-        self.actors
-            .last_contact
-            .do_send(NodeContact(self.target.id));
+        self.deps.last_contact.do_send(NodeContact(self.target.id));
+        // The sequence number is 0 only if the node runs a version without leases.
         if let ToLeader::Opened(description) | ToLeader::Alive(description) = &message
             && description.number > 0
         {
-            self.actors.replies.do_send(NodeReplied {
+            self.deps.replies.do_send(NodeReplied {
                 name: self.target.name.clone(),
                 id: self.target.id,
                 home: format!("{} at {}", self.target.machine.boot, self.target.address),
@@ -458,42 +461,42 @@ impl Handler<Received> for NodeSession {
             });
         }
         match message {
-            ToLeader::Holds(pods) if self.held.len() + pods.len() > HELD_PODS_MAX => {
+            ToLeader::Holds(pods) if self.held_pods.len() + pods.len() > HELD_PODS_MAX => {
                 tracing::error!(
                     node = self.target.name,
                     "a node holds more than {HELD_PODS_MAX} pods"
                 );
                 self.outbox = None;
             }
-            ToLeader::Holds(pods) => self.held.extend(pods),
+            ToLeader::Holds(pods) => self.held_pods.extend(pods),
             ToLeader::Opened(description) => {
                 self.backoff.reset();
                 self.store_description(&description, ctx);
                 let (name, id) = (self.target.name.clone(), self.target.id);
-                let held = std::mem::take(&mut self.held);
-                self.actors.ready.do_send(SessionReady { name, id, held });
+                let held = std::mem::take(&mut self.held_pods);
+                self.deps.ready.do_send(SessionReady { name, id, held });
             }
             ToLeader::Alive(description) => {
-                self.usage
-                    .observe(&self.target.name, &description, &self.actors.metrics);
-                let at_ms = self.actors.clock.wall().as_millisecond();
-                if let Some(usage) = self.pods.measure(&description, at_ms) {
+                self.usage_meter
+                    .observe(&self.target.name, &description, &self.deps.metrics);
+                let at_ms = self.deps.clock.wall().as_millisecond();
+                if let Some(usage) = self.pod_meter.measure(&description, at_ms) {
                     let node = self.target.name.clone();
-                    let nodes = &self.actors.metrics.usage;
+                    let nodes = &self.deps.metrics.usage;
                     nodes.send_modify(|nodes| drop(nodes.insert(node, Arc::new(usage))));
                 }
                 self.store_description(&description, ctx);
             }
             ToLeader::Reports(reports) => {
-                self.reports.extend(
+                self.pending_reports.extend(
                     reports
                         .into_iter()
                         .map(|report| (report.uid.clone(), report)),
                 );
-                self.write(ctx);
+                self.write_pending(ctx);
             }
             ToLeader::Notes(notes) => self.write_events(notes),
-            ToLeader::Evicting(in_ms) => self.on_notice(in_ms, ctx),
+            ToLeader::Evicting(remaining_ms) => self.on_termination_notice(remaining_ms, ctx),
             ToLeader::Refused(_) => unreachable!("handled above"),
         }
     }
@@ -502,70 +505,57 @@ impl Handler<Received> for NodeSession {
 impl Handler<Assign> for NodeSession {
     type Result = ();
 
-    fn handle(
-        &mut self,
-        Assign {
-            full,
-            maps,
-            mut upsert,
-            remove,
-            poll,
-        }: Assign,
-        _: &mut Self::Context,
-    ) {
+    fn handle(&mut self, assign: Assign, _: &mut Self::Context) {
+        let (full, mut upsert, remove) = (assign.full, assign.upsert, assign.remove);
         self.has_full_set = self.outbox.is_some() && (self.has_full_set || full);
         if self.has_full_set {
             if let Some(guard) = &mut self.guard {
                 guard.record_sent(full, &mut upsert, &remove);
                 let changed = if full { &[][..] } else { &upsert[..] };
-                self.outbox
-                    .take_if(|outbox| guard.is_behind(MESSAGES_MAX - outbox.capacity(), changed));
+                // Close the connection if the worker reads too slowly.
+                self.outbox.take_if(|outbox| {
+                    let queued = QUEUED_MESSAGES_MAX - outbox.capacity();
+                    guard.is_behind(queued, changed)
+                });
             }
-            self.send_all(split_into_frames(full, maps, upsert, remove));
-            if poll {
+            self.send_all(split_into_frames(full, assign.maps, upsert, remove));
+            if assign.poll {
                 self.send(ToNode::Poll);
             }
         }
     }
 }
 
-impl Handler<Acknowledge> for NodeSession {
+impl Handler<GrantLease> for NodeSession {
     type Result = ();
 
-    fn handle(&mut self, Acknowledge { number, start }: Acknowledge, _: &mut Self::Context) {
+    fn handle(&mut self, GrantLease { number, start }: GrantLease, _: &mut Self::Context) {
         if self.has_full_set {
             self.send(ToNode::Lease { number, start });
         }
     }
 }
 
-impl Handler<Written> for NodeSession {
+impl Handler<WriteFinished> for NodeSession {
     type Result = ();
 
-    fn handle(
-        &mut self,
-        Written {
-            status,
-            reports,
-            replies,
-        }: Written,
-        ctx: &mut Self::Context,
-    ) {
+    fn handle(&mut self, finished: WriteFinished, ctx: &mut Self::Context) {
         self.is_writing = false;
-        let mut replies = replies.into_iter();
+        let mut replies = finished.replies.into_iter();
         let mut should_retry = false;
-        if let (Some(status), Some(Err(refused))) =
-            (&status, status.is_some().then(|| replies.next()).flatten())
+        // If the batch contained the Node's status, the first reply is for that write.
+        if let Some(status) = &finished.status
+            && let Some(Err(refused)) = replies.next()
         {
             tracing::warn!(node = self.target.name, %refused, "cannot write a node's status");
-            // Whatever the result of this attempt is, the node's next description is written again.
+            // Write the node's next description even if it is unchanged, because the store lacks this status.
             self.last_status = None;
             if is_retryable(&refused) {
                 should_retry = true;
-                self.status.get_or_insert_with(|| status.clone());
+                self.pending_status.get_or_insert_with(|| status.clone());
             }
         }
-        for (report, reply) in reports.into_iter().zip(replies) {
+        for (report, reply) in finished.reports.into_iter().zip(replies) {
             let Err(refused) = reply else { continue };
             if refused.reason == TOO_LARGE {
                 tracing::warn!(pod = report.name, %refused, "a pod has no room for its status, which is not written: give it a smaller definition");
@@ -576,14 +566,16 @@ impl Handler<Written> for NodeSession {
             }
             if is_retryable(&refused) {
                 should_retry = true;
-                self.reports.entry(report.uid.clone()).or_insert(report);
+                self.pending_reports
+                    .entry(report.uid.clone())
+                    .or_insert(report);
             }
         }
-        self.compare_with_store();
+        self.repair_ready_condition();
         if should_retry {
-            ctx.run_later(Duration::from_millis(RETRY_DELAY_MS), Self::write);
+            ctx.run_later(Duration::from_millis(RETRY_DELAY_MS), Self::write_pending);
         } else {
-            self.write(ctx);
+            self.write_pending(ctx);
         }
     }
 }
@@ -592,7 +584,7 @@ impl Handler<CloseSession> for NodeSession {
     type Result = ();
 
     fn handle(&mut self, _: CloseSession, ctx: &mut Self::Context) {
-        UsageMeter::forget(&self.target.name, &self.actors.metrics);
+        UsageMeter::forget(&self.target.name, &self.deps.metrics);
         ctx.stop();
     }
 }

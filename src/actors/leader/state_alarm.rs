@@ -24,7 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The alarm begins at [`STATE_FULL_PERCENT`] of the quota, or with the first write that is refused. It ends when the
 /// state takes less than this percentage of the quota, and no write was refused for [`CLEAR_DELAY`].
 const CLEAR_PERCENT: u64 = 90;
-/// See [`CLEAR_PERCENT`]. Because of this delay, the alarm writes at most two Events in 30 s.
+/// How long the state must stay below [`CLEAR_PERCENT`], without a refused write, before the alarm ends. Because of
+/// this delay, the alarm writes at most two Events in 30 s.
 const CLEAR_DELAY: Duration = Duration::from_secs(30);
 
 /// The actor that raises and clears the alarm. Invariant: `timer` is set if and only if this node leads.
@@ -36,12 +37,12 @@ pub struct StateAlarm {
     timer: Option<SpawnHandle>,
     /// The numbers of refused writes at the last check.
     refused: RefusedWrites,
-    /// While the alarm is on: the last time at which the state was too full, on the node's clock.
+    /// The last time at which the state was too full, on the node's clock. `None` while the alarm is off.
     last_full_at: Option<Duration>,
 }
 
 impl StateAlarm {
-    /// An alarm that reads these metrics.
+    /// Creates an alarm that reads the size of the state from `quota_metrics`.
     pub fn new(
         submit: Recipient<Submit>,
         clock: Rc<dyn Clock>,
@@ -65,18 +66,18 @@ impl StateAlarm {
             self.quota_metrics.used.get() as u64,
             self.quota_metrics.quota.get() as u64,
         );
-        let before = std::mem::replace(&mut self.refused, self.quota_metrics.refused());
+        let refused_before = std::mem::replace(&mut self.refused, self.quota_metrics.refused());
         let is_above = |percent: u64| quota > 0 && used * 100 >= quota * percent;
         let usage_text = format!(
             "the cluster's state takes {} of {} MiB",
             used >> 20,
             quota >> 20
         );
-        let is_full = self.refused != before || is_above(STATE_FULL_PERCENT);
+        let is_full = self.refused != refused_before || is_above(STATE_FULL_PERCENT);
         match self.last_full_at {
             None if is_full => {
                 self.last_full_at = Some(now);
-                let cause = if self.refused.memory > before.memory {
+                let cause = if self.refused.memory > refused_before.memory {
                     "the leader's process has nearly used up its memory"
                 } else {
                     &usage_text
@@ -89,7 +90,7 @@ impl StateAlarm {
                 self.write_event(Level::Warning, "StateFull", &message);
             }
             Some(_) if is_full || is_above(CLEAR_PERCENT) => self.last_full_at = Some(now),
-            Some(since) if now.saturating_sub(since) >= CLEAR_DELAY => {
+            Some(last_full_at) if now.saturating_sub(last_full_at) >= CLEAR_DELAY => {
                 self.last_full_at = None;
                 let message = format!("{usage_text}: there is room again");
                 tracing::info!("{message}");
@@ -135,7 +136,7 @@ impl Handler<BecameLeader> for StateAlarm {
 impl Handler<Applied> for StateAlarm {
     type Result = ();
 
-    /// Does nothing, because the alarm reads the metrics every second and needs no notice of changes.
+    /// Does nothing, because the alarm reads the metrics every second and does not need to see each change.
     fn handle(&mut self, _: Applied, _: &mut Self::Context) {}
 }
 
@@ -163,13 +164,13 @@ mod tests {
     use crate::store::View;
 
     /// Receives Events, and passes on their reasons.
-    struct Writer(mpsc::UnboundedSender<String>);
+    struct EventRecorder(mpsc::UnboundedSender<String>);
 
-    impl Actor for Writer {
+    impl Actor for EventRecorder {
         type Context = Context<Self>;
     }
 
-    impl Handler<Submit> for Writer {
+    impl Handler<Submit> for EventRecorder {
         type Result = Vec<Result<Reply, Status>>;
 
         fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
@@ -202,10 +203,15 @@ mod tests {
         tokio::time::pause();
         let (sender, mut reasons) = mpsc::unbounded_channel();
         let quota_metrics = RaftMetrics::new(&Registry::new()).unwrap().quota_metrics();
-        let writer = Writer(sender).start().recipient();
+        let recorder = EventRecorder(sender).start().recipient();
         let clock = Rc::new(SystemClock::new());
-        let alarm =
-            StateAlarm::new(writer, clock, Entropy::from_seed(1), quota_metrics.clone()).start();
+        let alarm = StateAlarm::new(
+            recorder,
+            clock,
+            Entropy::from_seed(1),
+            quota_metrics.clone(),
+        )
+        .start();
         let (term, view) = (1, View::default());
         quota_metrics.quota.set(100 << 20);
         quota_metrics.used.set(94 << 20);
@@ -215,6 +221,7 @@ mod tests {
             reasons.try_recv().is_err(),
             "the alarm should be off below 95 %"
         );
+        // This counter records a write that was refused because of the quota.
         quota_metrics.no_space.inc();
         advance_seconds(5).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateFull");

@@ -6,17 +6,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::actors::protocol::node_messages::NodeDescription;
-use crate::resource::cache::usage::{NodeUsage, Used};
+use crate::resource::cache::usage::{NodeUsage, ResourceUsage};
 
 /// The window over which CPU usage is averaged. It is the same as in Kubernetes' metrics-server.
 const WINDOW: Duration = Duration::from_secs(15);
-/// The minimum time between two samples. Each sample takes a few kilobytes.
+/// The minimum time between two samples. Each sample takes a few kilobytes of memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A sample of the cumulative CPU time of a node and its containers, in nanoseconds.
 struct Sample {
     at: Instant,
+    /// The CPU time of the whole machine.
     machine: Option<u64>,
+    /// The CPU time of each container, by pod UID and container name.
     pods: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
@@ -28,8 +30,9 @@ pub(super) struct PodMeter {
 }
 
 impl PodMeter {
-    /// Computes the usage of the node and its pods from the node's newest description. A container is left out if it
-    /// is too new to have an earlier sample.
+    /// Computes the usage of the node and its pods from the node's newest description. A container is left out if it is
+    /// too new to have an earlier sample. `at_ms` is the current wall-clock time. Returns `None` if the description has
+    /// no usage.
     pub(super) fn measure(
         &mut self,
         description: &NodeDescription,
@@ -39,10 +42,10 @@ impl PodMeter {
             return None;
         }
         let now = Instant::now();
-        let oldest = self.samples.front().map_or(now, |sample| sample.at);
+        let window_start = self.samples.front().map_or(now, |sample| sample.at);
         let mut usage = NodeUsage {
             at_ms,
-            window_ms: (now - oldest).as_millis() as u64,
+            window_ms: (now - window_start).as_millis() as u64,
             ..NodeUsage::default()
         };
         for pod in &description.usage {
@@ -54,7 +57,7 @@ impl PodMeter {
                     let memory_bytes = used.memory_bytes;
                     containers.insert(
                         name.clone(),
-                        Used {
+                        ResourceUsage {
                             cpu_nanos,
                             memory_bytes,
                         },
@@ -68,7 +71,7 @@ impl PodMeter {
         usage.machine = description.machine.and_then(|used| {
             let cpu_nanos = self.cpu_rate(now, used.cpu_nanos, |sample| sample.machine)?;
             let memory_bytes = used.memory_bytes;
-            Some(Used {
+            Some(ResourceUsage {
                 cpu_nanos,
                 memory_bytes,
             })
@@ -77,8 +80,9 @@ impl PodMeter {
         Some(usage)
     }
 
-    /// Returns the CPU time used per second, since the oldest sample that has a value. Samples with a value above
-    /// `nanos` are skipped, because the counter of a restarted container begins at zero.
+    /// Returns the CPU time used per second, since the oldest sample for which `sampled_nanos` returns a value. `nanos`
+    /// is the current cumulative CPU time. Samples with a value above `nanos` are skipped, because the counter of a
+    /// restarted container begins at zero.
     fn cpu_rate(
         &self,
         now: Instant,
@@ -100,6 +104,7 @@ impl PodMeter {
         {
             return;
         }
+        // Drop the oldest sample as soon as the second oldest covers the whole window.
         while self
             .samples
             .get(1)
@@ -125,9 +130,9 @@ mod tests {
     use super::*;
     use crate::agent::{PodUsage, Usage};
 
-    fn description(millis: u64, container: &str) -> NodeDescription {
+    fn description(cpu_millis: u64, container: &str) -> NodeDescription {
         let used = Usage {
-            cpu_nanos: millis * 1_000_000,
+            cpu_nanos: cpu_millis * 1_000_000,
             memory_bytes: 7,
         };
         NodeDescription {
@@ -146,12 +151,13 @@ mod tests {
         let mut meter = PodMeter::default();
         let first = meter.measure(&description(0, "c"), 0).unwrap();
         assert!(first.pods.is_empty(), "one measurement should give no rate");
+        // The container uses half a CPU: 1 s of CPU time in every 2 s.
         let mut used = 0;
         for _ in 0..30 {
             tokio::time::advance(Duration::from_secs(2)).await;
             used += 1_000;
             let usage = meter.measure(&description(used, "c"), 0).unwrap();
-            let expected = Used {
+            let expected = ResourceUsage {
                 cpu_nanos: 500_000_000,
                 memory_bytes: 7,
             };

@@ -3,11 +3,12 @@
 //!
 //! The process that currently has the name is the *holder*. If a later process on the same machine gets the name, the
 //! cluster treats the holder as proven dead. The holder's vote is reassigned at once, and a recovery from a lost
-//! majority may assume that the holder is dead. So these rules ensure, as far as the leader can check, that it is:
+//! majority may assume that the holder is dead. So these rules ensure that the holder really is dead, as far as the
+//! leader can check:
 //!
 //! - If a new process listens at the holder's address, the holder is dead, because two processes cannot share an
 //!   address. So a restart at the same address does not have to wait. A worker must prove its address by responding
-//!   there, because an attacker could report a false address and machine to get another worker's pods.
+//!   there, because an attacker could report a false address and machine id to get another worker's pods.
 //! - A new process on the holder's machine, at another address, is rejected while the holder responds or was in contact
 //!   recently. The holder may only be slow, and may be the leader and have running pods. The new process has nothing to
 //!   lose, and may have been given the name by mistake. Consul rejects the second process too. (Kubernetes lets two
@@ -32,7 +33,7 @@ use crate::resource::Status;
 pub struct Admit {
     /// The incarnation.
     pub id: PeerId,
-    /// Its name and addresses.
+    /// The incarnation's name and addresses.
     pub contact: Contact,
     /// True if the incarnation was admitted before. If its Node object was deleted, the object is recreated. Such an
     /// incarnation never takes the name back from a later process.
@@ -44,9 +45,9 @@ pub(super) struct Holder {
     pub(super) id: PeerId,
     pub(super) contact: Contact,
     /// Whether the leader has had contact with the holder recently.
-    pub(super) recent_contact: bool,
+    pub(super) has_recent_contact: bool,
     /// Whether the holder is the leader, which is the process that makes this decision.
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
 }
 
 impl Holder {
@@ -60,9 +61,10 @@ impl Holder {
         self.is_on_machine_of(request) && (request.again || !self.is_at_address_of(request))
     }
 
-    /// Returns the process at the holder's address, given the `id` and `contact` of the process that answered the
-    /// probe. Members' certificates contain no node name, so a relay can redirect the probe to a process with another
-    /// address. Such an answer does not prove that the holder is gone, so the result is `None`.
+    /// Returns the *occupant*: the process at the holder's address. `id` and `contact` are those of the process that
+    /// answered the probe. Members' certificates contain no node name, so an attacker on the network can redirect the
+    /// probe to a process with another address. Such an answer does not prove that the holder is gone, so the result is
+    /// `None`.
     pub(super) fn occupant(&self, id: PeerId, contact: &Contact) -> Option<PeerId> {
         (id == self.id || contact.address == self.contact.address).then_some(id)
     }
@@ -88,21 +90,21 @@ impl Holder {
         if self.is_on_machine_of(request) {
             let has_same_address = self.is_at_address_of(request);
             let holder_responds =
-                occupant.map_or(self.recent_contact, |occupant| occupant == self.id);
+                occupant.map_or(self.has_recent_contact, |occupant| occupant == self.id);
             if has_same_address && request.contact.token.is_some() && occupant != Some(request.id) {
                 return Err(match occupant {
                     Some(_) => self.name_taken_error(request, "process of this machine"),
                     None => self.undecided_error(request),
                 });
             }
-            let is_alive = self.leads || (!has_same_address && holder_responds);
+            let is_alive = self.is_leader || (!has_same_address && holder_responds);
             return if is_alive {
                 Err(self.name_taken_error(request, "process of this machine"))
             } else {
                 Ok(())
             };
         }
-        if self.recent_contact || occupant == Some(self.id) {
+        if self.has_recent_contact || occupant == Some(self.id) {
             return Err(self.name_taken_error(request, "machine"));
         }
         Ok(())
@@ -143,20 +145,30 @@ mod tests {
     const HOLDER: PeerId = PeerId(1);
     const NEWCOMER: PeerId = PeerId(2);
 
+    // The status codes that `verdict` returns.
+    const ADMITTED: u16 = 0;
+    const NAME_TAKEN: u16 = 403;
+    const SUPERSEDED: u16 = 410;
+    const UNDECIDED: u16 = 503;
+    // Whether the leader probes the holder's address.
+    const PROBE: bool = true;
+    const NO_PROBE: bool = false;
+
+    /// How the requesting process relates to the holder, and the state of the holder.
     #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
     #[derive(Clone, Copy)]
     struct Case {
         same_machine: bool,
         same_address: bool,
         again: bool,
-        leads: bool,
-        recent_contact: bool,
-        /// Whether the asking process has joined with a token.
+        is_leader: bool,
+        has_recent_contact: bool,
+        /// Whether the requesting process has joined with a token.
         worker: bool,
         occupant: Option<PeerId>,
     }
 
-    /// Returns the status code of the rejection (0 if admitted), and whether the holder's address is probed.
+    /// Returns the status code of the rejection (or `ADMITTED`), and whether the holder's address is probed.
     fn verdict(case: Case) -> (u16, bool) {
         let mut request = contact(2);
         request.name = contact(1).name;
@@ -170,8 +182,8 @@ mod tests {
         let holder = Holder {
             id: HOLDER,
             contact: contact(1),
-            recent_contact: case.recent_contact,
-            leads: case.leads,
+            has_recent_contact: case.has_recent_contact,
+            is_leader: case.is_leader,
         };
         let request = Admit {
             id: NEWCOMER,
@@ -179,7 +191,7 @@ mod tests {
             again: case.again,
         };
         let code = holder.check_takeover(&request, case.occupant).err();
-        let code = code.map_or(0, |status| status.code);
+        let code = code.map_or(ADMITTED, |status| status.code);
         (code, holder.needs_probe(&request))
     }
 
@@ -188,32 +200,34 @@ mod tests {
         let holder = Holder {
             id: HOLDER,
             contact: contact(1),
-            recent_contact: true,
-            leads: false,
+            has_recent_contact: true,
+            is_leader: false,
         };
         assert_eq!(holder.occupant(NEWCOMER, &contact(2)), None);
         assert_eq!(holder.occupant(NEWCOMER, &contact(1)), Some(NEWCOMER));
         assert_eq!(holder.occupant(HOLDER, &contact(1)), Some(HOLDER));
     }
 
+    /// A new process on the holder's machine, at the holder's address.
     const RESTART: Case = Case {
         same_machine: true,
         same_address: true,
         again: false,
-        leads: false,
-        recent_contact: true,
+        is_leader: false,
+        has_recent_contact: true,
         worker: false,
         occupant: None,
     };
     /// A new process on the holder's machine, at another address, while the holder is silent.
     const OTHER_ADDRESS: Case = Case {
         same_address: false,
-        recent_contact: false,
+        has_recent_contact: false,
         ..RESTART
     };
+    /// A new process on another machine, while the holder is in contact with the leader.
     const OTHER_MACHINE: Case = Case {
         same_machine: false,
-        recent_contact: true,
+        has_recent_contact: true,
         ..OTHER_ADDRESS
     };
     /// A process that was admitted before.
@@ -230,38 +244,54 @@ mod tests {
 
     #[test]
     fn a_living_holder_keeps_its_name() {
-        let leader = Case {
-            leads: true,
+        let holder_is_leader = Case {
+            is_leader: true,
             ..RESTART
         };
-        let silent = Case {
-            recent_contact: false,
+        let silent_holder = Case {
+            has_recent_contact: false,
             ..OTHER_MACHINE
         };
-        let slow = Case {
-            recent_contact: true,
+        let slow_holder = Case {
+            has_recent_contact: true,
             ..OTHER_ADDRESS
         };
         let cases = [
-            ("a restart in place needs no probe", RESTART, (0, false)),
-            ("the holder is the leader", leader, (403, false)),
-            ("a restart at another address", OTHER_ADDRESS, (0, true)),
+            (
+                "a restart in place needs no probe",
+                RESTART,
+                (ADMITTED, NO_PROBE),
+            ),
+            (
+                "the holder is the leader",
+                holder_is_leader,
+                (NAME_TAKEN, NO_PROBE),
+            ),
+            (
+                "a restart at another address",
+                OTHER_ADDRESS,
+                (ADMITTED, PROBE),
+            ),
             (
                 "the holder responds",
                 with_occupant(OTHER_ADDRESS, HOLDER),
-                (403, true),
+                (NAME_TAKEN, PROBE),
             ),
-            ("the holder was heard recently", slow, (403, true)),
+            (
+                "the holder was heard recently",
+                slow_holder,
+                (NAME_TAKEN, PROBE),
+            ),
             (
                 "a third process has the holder's address",
                 with_occupant(OTHER_ADDRESS, PeerId(3)),
-                (0, true),
+                (ADMITTED, PROBE),
             ),
-            ("another machine", OTHER_MACHINE, (403, false)),
+            ("another machine", OTHER_MACHINE, (NAME_TAKEN, NO_PROBE)),
             (
                 "another machine, and the holder is silent",
-                silent,
-                (0, false),
+                silent_holder,
+                (ADMITTED, NO_PROBE),
             ),
         ];
         for (name, case, expected) in cases {
@@ -269,7 +299,7 @@ mod tests {
         }
     }
 
-    /// A worker's token allows the name, and the worker can report any machine and address.
+    /// The requesting worker has a token that allows the holder's name, and it can report any machine id and address.
     #[test]
     fn a_worker_cannot_replace_a_living_worker() {
         let worker = Case {
@@ -278,45 +308,45 @@ mod tests {
         };
         let other_address = Case {
             worker: true,
-            recent_contact: true,
+            has_recent_contact: true,
             ..OTHER_ADDRESS
         };
         let not_ready = Case {
             worker: true,
-            recent_contact: false,
+            has_recent_contact: false,
             ..OTHER_MACHINE
         };
         let cases = [
             (
                 "a restart in place",
                 with_occupant(worker, NEWCOMER),
-                (0, true),
+                (ADMITTED, PROBE),
             ),
-            ("the holder is gone", not_ready, (0, true)),
+            ("the holder is gone", not_ready, (ADMITTED, PROBE)),
             (
                 "the holder is not ready but responds",
                 with_occupant(not_ready, HOLDER),
-                (403, true),
+                (NAME_TAKEN, PROBE),
             ),
             (
                 "the holder responds at the shared address",
                 with_occupant(worker, HOLDER),
-                (403, true),
+                (NAME_TAKEN, PROBE),
             ),
             (
                 "a third process responds",
                 with_occupant(worker, PeerId(3)),
-                (403, true),
+                (NAME_TAKEN, PROBE),
             ),
             (
                 "no process responds at the shared address",
                 worker,
-                (503, true),
+                (UNDECIDED, PROBE),
             ),
             (
                 "the new worker has another address",
                 with_occupant(other_address, HOLDER),
-                (403, true),
+                (NAME_TAKEN, PROBE),
             ),
         ];
         for (name, case, expected) in cases {
@@ -338,19 +368,19 @@ mod tests {
             (
                 "the holder is alive",
                 with_occupant(RETURNING, HOLDER),
-                (410, true),
+                (SUPERSEDED, PROBE),
             ),
             (
                 "no process responds at the shared address",
                 RETURNING,
-                (503, true),
+                (UNDECIDED, PROBE),
             ),
-            ("the holder had another address", moved, (410, true)),
-            ("on another machine", elsewhere, (410, false)),
+            ("the holder had another address", moved, (SUPERSEDED, PROBE)),
+            ("on another machine", elsewhere, (SUPERSEDED, NO_PROBE)),
             (
                 "the returning process responds",
                 with_occupant(RETURNING, NEWCOMER),
-                (0, true),
+                (ADMITTED, PROBE),
             ),
         ];
         for (name, case, expected) in cases {

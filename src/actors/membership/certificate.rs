@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
-use kagero_trust::{JoinRequest, JoinToken, Pair, WorkerKey};
+use kagero_trust::{ChainAndKey, JoinRequest, JoinToken, WorkerKey};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -16,7 +16,7 @@ use crate::actors::protocol::workers::{CertificateRequest, IssuedCertificate};
 use crate::env::Env;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
-use crate::env::tls::{Secured, WorkerPass};
+use crate::env::tls::{TlsNetwork, WorkerCredentials};
 
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,12 +26,13 @@ const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const RENEW_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The state that a worker needs to get and renew its certificate.
-pub struct Worker {
+pub struct CertificateRenewer {
     token: JoinToken,
     join_request: JoinRequest,
     seeds: Vec<String>,
-    network: Rc<Secured>,
+    network: Rc<TlsNetwork>,
     entropy: Entropy,
+    /// The delay until the next attempt to renew the certificate.
     renew_after: Duration,
 }
 
@@ -46,20 +47,22 @@ pub enum JoinError {
     Refused(String),
 }
 
-impl Worker {
-    /// Asks the seeds until a seed issues a certificate for the token. Then enables TLS on all the node's connections.
+impl CertificateRenewer {
+    /// Asks the seeds (the nodes in `--seeds`) until a seed issues a certificate for the token. Then enables TLS on all
+    /// the node's connections.
     pub async fn join(
         env: &mut Env,
         token: JoinToken,
         join_request: JoinRequest,
         seeds: Vec<String>,
     ) -> Result<Self, JoinError> {
-        let pass = WorkerPass {
+        let credentials = WorkerCredentials {
             own: None,
             authorities: vec![token.authority.clone()],
         };
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
-        let network = Secured::for_worker(env.network.clone(), &pass, clock, entropy.clone());
+        let network =
+            TlsNetwork::for_worker(env.network.clone(), &credentials, clock, entropy.clone());
         let mut worker = Self {
             token,
             join_request,
@@ -71,7 +74,7 @@ impl Worker {
         let mut last_reason = String::new();
         loop {
             let seeds = worker.seeds.clone();
-            match worker.renew(&seeds).await {
+            match worker.obtain_certificate(&seeds).await {
                 Ok(()) => break,
                 Err(CertificateError::Refused(reason)) => {
                     return Err(JoinError::Refused(reason));
@@ -90,7 +93,7 @@ impl Worker {
     }
 
     /// Asks these members in turn until a member issues a certificate. Then installs the certificate.
-    async fn renew(&mut self, members: &[String]) -> Result<(), CertificateError> {
+    async fn obtain_certificate(&mut self, members: &[String]) -> Result<(), CertificateError> {
         let key = WorkerKey::new(self.entropy.bytes());
         let mut last_error = CertificateError::Temporary("no member is known".to_owned());
         for address in members {
@@ -113,14 +116,14 @@ impl Worker {
         key: WorkerKey,
         issued: IssuedCertificate,
     ) -> Result<(), CertificateError> {
-        let pass = WorkerPass {
-            own: Some(Pair {
+        let credentials = WorkerCredentials {
+            own: Some(ChainAndKey {
                 chain: issued.chain.iter().map(|der| der.to_vec()).collect(),
-                key: key.key,
+                key: key.private,
             }),
             authorities: issued.authorities.iter().map(|der| der.to_vec()).collect(),
         };
-        let renewed = self.network.renew(&pass);
+        let renewed = self.network.renew(&credentials);
         renewed.map_err(|error| CertificateError::Temporary(error.to_string()))?;
         self.renew_after = Duration::from_secs(issued.renew_after_seconds);
         Ok(())
@@ -131,10 +134,11 @@ impl Worker {
         tokio::task::spawn_local(async move {
             loop {
                 sleep(self.renew_after).await;
-                // Ask the current replicas first, because the seeds may be gone. No answer means that the node stops.
+                // Ask the current members first, because the seeds may be gone. No answer means that this node is
+                // stopping.
                 let mut members = replicas.send(FindReplicas).await.unwrap_or_default();
                 members.extend(self.seeds.iter().cloned());
-                if let Err(reason) = self.renew(&members).await {
+                if let Err(reason) = self.obtain_certificate(&members).await {
                     warn!(%reason, "this node's certificate was not renewed");
                     self.renew_after = RENEW_RETRY_DELAY;
                 }
@@ -160,13 +164,14 @@ pub async fn get_certificate(
     address: &str,
     request: CertificateRequest,
 ) -> Result<IssuedCertificate, CertificateError> {
-    let temporary = |reason: String| CertificateError::Temporary(format!("{address}: {reason}"));
+    let temporary_error =
+        |reason: String| CertificateError::Temporary(format!("{address}: {reason}"));
     let request_task = async {
         let dialled = dial(network, address, None).await;
-        let (outbox, mut inbox) = dialled.map_err(|error| temporary(error.to_string()))?;
+        let (outbox, mut inbox) = dialled.map_err(|error| temporary_error(error.to_string()))?;
         let call = Call::GetCertificate(Box::new(request));
         let sent = outbox.send(&FromDialler::Call { id: 1, call });
-        sent.map_err(|error| temporary(error.to_string()))?;
+        sent.map_err(|error| temporary_error(error.to_string()))?;
         match inbox.next().await {
             Some(Ok(FromListener::Answer {
                 answer: Ok(Answer::Certificate(issued)),
@@ -179,12 +184,16 @@ pub async fn get_certificate(
             Some(Ok(FromListener::Answer {
                 answer: Err(status),
                 ..
-            })) => Err(temporary(status.message)),
-            Some(Err(error)) => Err(temporary(error.to_string())),
-            Some(Ok(_)) | None => Err(temporary("the member gave no answer".to_owned())),
+            })) => Err(temporary_error(status.message)),
+            Some(Err(error)) => Err(temporary_error(error.to_string())),
+            Some(Ok(_)) | None => Err(temporary_error("the member gave no answer".to_owned())),
         }
     };
-    let timed_out = |_| Err(temporary("the member did not answer in time".to_owned()));
+    let timed_out = |_| {
+        Err(temporary_error(
+            "the member did not answer in time".to_owned(),
+        ))
+    };
     timeout(ANSWER_TIMEOUT, request_task)
         .await
         .unwrap_or_else(timed_out)

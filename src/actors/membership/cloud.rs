@@ -12,12 +12,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use crate::actors::archive::Listed;
+use crate::actors::archive::ListedNode;
 use crate::actors::protocol::wire::Contact;
 use crate::env::cloud::Cloud;
 use crate::raft::{PeerId, Status};
 
-/// The timeout for the cloud's answer. The cloud usually needs less than a second, and callers are blocked meanwhile.
+/// The timeout for the cloud's answer. The timeout is short because callers wait for the answer. The cloud usually
+/// needs less than a second.
 const QUERY_TIMEOUT_MS: u64 = 2_000;
 /// The leader asks the cloud about a member that has been silent for this long. The value is two election timeouts, so
 /// that one lost packet does not cause a request.
@@ -28,9 +29,9 @@ const QUERY_INTERVAL_MS: u64 = 2_000;
 /// Asks the cloud about all these members concurrently. Returns the members whose instance (virtual machine) is gone.
 pub(crate) async fn gone_members<Id: Ord + Display>(
     cloud: &dyn Cloud,
-    silent: impl IntoIterator<Item = (Id, Listed)>,
+    silent_members: impl IntoIterator<Item = (Id, ListedNode)>,
 ) -> BTreeSet<Id> {
-    let queries = silent.into_iter().map(async |(id, contact)| {
+    let queries = silent_members.into_iter().map(async |(id, contact)| {
         let instance_status = cloud.instance_status(&contact.machine_id, &contact.boot_id);
         match timeout(Duration::from_millis(QUERY_TIMEOUT_MS), instance_status).await {
             Ok(Ok(instance_status)) => {
@@ -84,7 +85,8 @@ impl InstanceStatuses {
         self.gone.retain(|id| may_be_member(*id));
     }
 
-    /// Returns the request to send to the cloud now, if any. It covers the silent members not yet known to be gone.
+    /// Returns a future that queries the cloud, if a query is due. The query covers the silent members that are not yet
+    /// known to be gone.
     pub(super) fn next_query(
         &mut self,
         status: &Status,
@@ -95,16 +97,17 @@ impl InstanceStatuses {
                 .is_some_and(|progress| progress.silent >= Duration::from_millis(SILENCE_MS_MIN))
         };
         let contacts = status.configuration.contacts.iter();
-        let unknown: Vec<(PeerId, Listed)> = contacts
+        let members_to_query: Vec<(PeerId, ListedNode)> = contacts
             .filter(|(id, _)| is_silent(id) && !self.is_gone(**id))
             .filter_map(|(id, bytes)| Some((*id, Contact::decode(bytes).ok()?.into())))
             .collect();
         let interval = Duration::from_millis(QUERY_INTERVAL_MS);
-        if unknown.is_empty() || self.last_query.is_some_and(|at| at.elapsed() < interval) {
+        if members_to_query.is_empty() || self.last_query.is_some_and(|at| at.elapsed() < interval)
+        {
             return None;
         }
         self.last_query = Some(Instant::now());
         let cloud = Rc::clone(&self.cloud);
-        Some(async move { gone_members(&*cloud, unknown).await })
+        Some(async move { gone_members(&*cloud, members_to_query).await })
     }
 }

@@ -13,7 +13,7 @@ use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
 use crate::actors::protocol::wire::{Answer, Call, Contact, Identity};
 use crate::raft::{ClusterId, Configuration, PeerId};
 
-/// A seed that has not answered within this time counts as silent in this round.
+/// A seed that has not answered within this time counts as silent until it is asked again.
 const REQUEST_TIMEOUT_MS: u64 = 1_000;
 
 /// How long seeds without a cluster wait before they bootstrap a new cluster. All seeds may have restarted while their
@@ -21,14 +21,15 @@ const REQUEST_TIMEOUT_MS: u64 = 1_000;
 /// dialling and a 1 s pause, see `leader/session.rs`). An election may take another second.
 const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
-/// How long a node has been ready to bootstrap a cluster.
+/// Makes a node wait until it has been ready to bootstrap a cluster for [`BOOTSTRAP_DELAY_MS`] without interruption.
 #[derive(Debug, Default)]
 pub(super) struct BootstrapDelay {
     since: Option<Instant>,
 }
 
 impl BootstrapDelay {
-    /// Whether the node must still wait. `is_ready` says whether it is ready to bootstrap a cluster.
+    /// Whether the node must still wait. `is_ready` says whether the node is ready to bootstrap a cluster. If the node
+    /// is not ready, this returns false, and the delay starts from the beginning next time.
     pub(super) fn must_wait(&mut self, is_ready: bool) -> bool {
         let since = self.since.take().unwrap_or_else(Instant::now);
         self.since = is_ready.then_some(since);
@@ -61,7 +62,7 @@ pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) ->
 /// The seeds' replies to the request to form a new cluster.
 #[derive(Debug, Default)]
 pub(super) struct FormReplies {
-    /// Seeds that belong to the new cluster.
+    /// The seeds that have agreed to join the new cluster.
     pub(super) accepted: Vec<PeerId>,
     /// Whether a seed refused because it knows of a running cluster.
     pub(super) vetoed: bool,
@@ -106,7 +107,7 @@ pub(super) fn first_configuration(
     voters_wanted: usize,
 ) -> Configuration {
     let mut seeds: Vec<(PeerId, Contact)> = seeds.into_iter().collect();
-    seeds.sort_by(|(a, one), (b, other)| (&one.name, a).cmp(&(&other.name, b)));
+    seeds.sort_by(|(a_id, a), (b_id, b)| (&a.name, a_id).cmp(&(&b.name, b_id)));
     let mut configuration = Configuration::default();
     for (id, contact) in seeds {
         configuration.contacts.insert(id, contact.encode());
@@ -142,9 +143,9 @@ pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<S
 /// attacker on the network could redirect a node's requests back to the node itself. The node would then conclude that
 /// no seed has a cluster, and would replace the running cluster with a snapshot from the archive.
 fn duplicate_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
-    let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
+    let mut address_by_id: BTreeMap<PeerId, &str> = BTreeMap::new();
     identities.iter().find_map(|(address, identity)| {
-        let other = seen.insert(identity.id, address)?;
+        let other = address_by_id.insert(identity.id, address)?;
         let name = &identity.contact.name;
         Some(format!(
             "the node {name:?} answers at both {other} and {address}: name each node once in --seeds; if you did, somebody \
@@ -167,7 +168,7 @@ fn duplicate_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
     })
 }
 
-/// How many of the voters must take part to elect a leader.
+/// The number of voters that is needed to elect a leader.
 pub(super) fn majority(configuration: &Configuration) -> usize {
     configuration.voters.len() / 2 + 1
 }

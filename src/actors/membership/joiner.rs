@@ -24,7 +24,7 @@ use crate::env::runtime::Gateway;
 use crate::env::timers;
 use crate::raft::{ClusterId, Configuration, PeerId};
 pub use leader_contact::{FoundByLeader, SessionChanged};
-use restore::Restoring;
+use restore::RestoreState;
 
 pub mod apis;
 mod bootstrap;
@@ -38,9 +38,9 @@ mod tests;
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
 const INIT_TIMEOUT_MS: u64 = 5_000;
-/// `--init` waits this long for other seeds that are bootstrapping a cluster. Those seeds need less time to claim an
-/// epoch or to give up (`archive.rs`). The limit is needed because one of them may wait forever for a dead seed.
-const INIT_YIELD_MS: u64 = 60_000;
+/// `--init` waits this long for other seeds that are bootstrapping a cluster. Within this time, such a seed has claimed
+/// an epoch or has given up (`archive.rs`). The limit is needed because such a seed may wait forever for a dead seed.
+const INIT_RIVAL_WAIT_MS: u64 = 60_000;
 /// Pause between two rounds of asking the seeds.
 const ROUND_INTERVAL_MS: u64 = 250;
 /// How long a cluster counts as alive after its leader tried to reach an earlier process of this node. A leader retries
@@ -54,7 +54,7 @@ const REJOIN_DELAY_MS: u64 = 5_000;
 /// or when this node starts the epoch.
 #[derive(Message, Clone, Copy)]
 #[rtype(result = "()")]
-pub struct Adopt(pub ClusterId);
+pub struct EnterEpoch(pub ClusterId);
 
 /// Asks this node to join a new cluster. Sent by the seed that bootstraps the cluster.
 #[derive(Message)]
@@ -62,7 +62,7 @@ pub struct Adopt(pub ClusterId);
 pub struct Form {
     /// The new cluster.
     pub cluster: ClusterId,
-    /// Its first configuration.
+    /// The cluster's first Raft configuration.
     pub configuration: Configuration,
 }
 
@@ -87,18 +87,18 @@ pub struct GetJoinState;
 pub struct JoinState {
     /// The node's cluster.
     pub cluster: Option<ClusterId>,
-    /// The node has no cluster, and a leader recently tried to reach an earlier process of the node.
+    /// Whether the node has no cluster, and a leader recently tried to reach an earlier process of the node.
     pub called: bool,
-    /// The node has no cluster, and is about to bootstrap a cluster.
+    /// Whether the node has no cluster, and is about to bootstrap a cluster.
     pub bootstraps: bool,
 }
 
-/// A joiner's initial information about its own node and the seeds.
+/// What a joiner knows at its start about its own node and the seeds.
 #[derive(Clone)]
-pub struct Introduction {
+pub struct JoinerConfig {
     /// This incarnation.
     pub id: PeerId,
-    /// Its name and addresses.
+    /// This node's name and addresses.
     pub contact: Contact,
     /// Peer addresses of the seeds.
     pub seeds: Vec<String>,
@@ -108,37 +108,38 @@ pub struct Introduction {
     pub voters_wanted: usize,
 }
 
-/// The actor. Invariant: once set, `cluster` changes only to later epochs of the same cluster, because an incarnation
-/// never changes its cluster.
+/// The actor that joins or bootstraps a cluster. Invariant: once set, `cluster` changes only to later epochs of the
+/// same cluster, because an incarnation never changes its cluster.
 pub struct Joiner {
-    introduction: Introduction,
+    config: JoinerConfig,
     rpc_client: Addr<RpcClient>,
     peer: Recipient<StartRaft>,
     entropy: Entropy,
     /// This node's cluster, published to subscribers.
     cluster: watch::Sender<Option<ClusterId>>,
     /// Whether a leader has admitted this incarnation.
-    registered: bool,
+    is_admitted: bool,
     /// When the last session with a leader closed; `None` while one is open.
     disconnected_at: Option<Instant>,
     /// The leader that opened the last session.
     last_leader: Option<String>,
-    busy: bool,
+    /// Whether a round, or the action that follows it, is in progress.
+    is_busy: bool,
     /// The new cluster that this node is bootstrapping or has accepted. It is kept across attempts, because some seeds
     /// may have accepted it already. An accepted cluster is kept until a leader connects.
-    bootstrap: Option<(ClusterId, Configuration)>,
+    new_cluster: Option<(ClusterId, Configuration)>,
     started: Instant,
     bootstrap_delay: BootstrapDelay,
-    /// The leader that tried to reach an earlier incarnation of this node, and the time of its last attempt.
+    /// The address ("" if unknown) of the leader that tried to reach an earlier incarnation of this node, and when.
     leader_contact: Option<(String, Instant)>,
     /// The number of attempts to join so far. Each attempt asks a different seed.
-    attempts: usize,
+    join_attempts: usize,
     /// The reason why this process must exit. `None` while the process may keep running.
     exit_reason: watch::Sender<Option<String>>,
     /// The last logged reason why this node is in no cluster.
     last_reason: String,
-    /// The archive, if there is one.
-    restoring: Option<Restoring>,
+    /// The state for restoring from the archive. `None` if there is no archive.
+    restore_state: Option<RestoreState>,
     /// The node's own address in its pod network.
     gateway: watch::Receiver<Option<Gateway>>,
 }
@@ -156,7 +157,7 @@ enum Action {
     RestartBootstrap,
     /// Abandon the outdated bootstrap attempt, because another node is about to bootstrap a cluster.
     Yield,
-    /// Log this error instead of bootstrapping a cluster: two seeds have the same name, or are one process.
+    /// Log this error instead of bootstrapping, because two seed addresses lead to the same node name or process.
     Refuse(String),
     /// Ask again later.
     Wait,
@@ -171,40 +172,40 @@ struct RoundEnded {
 }
 
 impl Joiner {
-    /// A joiner that starts to ask when the actor starts.
+    /// Creates a joiner. It begins to ask the seeds when the actor starts.
     pub fn new(
-        mut introduction: Introduction,
+        mut config: JoinerConfig,
         rpc_client: Addr<RpcClient>,
         peer: Recipient<StartRaft>,
         entropy: Entropy,
     ) -> Self {
-        introduction.seeds.sort();
-        introduction.seeds.dedup();
+        config.seeds.sort();
+        config.seeds.dedup();
         Self {
-            introduction,
+            config,
             rpc_client,
             peer,
             entropy,
             cluster: watch::Sender::new(None),
-            registered: false,
+            is_admitted: false,
             disconnected_at: Some(Instant::now()),
             last_leader: None,
-            busy: false,
-            bootstrap: None,
+            is_busy: false,
+            new_cluster: None,
             started: Instant::now(),
             bootstrap_delay: BootstrapDelay::default(),
             leader_contact: None,
-            attempts: 0,
+            join_attempts: 0,
             exit_reason: watch::Sender::new(None),
             last_reason: String::new(),
-            restoring: None,
+            restore_state: None,
             gateway: watch::channel(None).1,
         }
     }
 
-    /// Makes the node request the address range that its pods already use.
+    /// Sets the source of the pod gateway's address, so that the node requests the range that its pods already use.
     #[must_use]
-    pub fn with_pods(self, gateway: watch::Receiver<Option<Gateway>>) -> Self {
+    pub fn with_pod_gateway(self, gateway: watch::Receiver<Option<Gateway>>) -> Self {
         Self { gateway, ..self }
     }
 
@@ -229,15 +230,15 @@ impl Joiner {
     }
 
     /// The leader that tried to reach an earlier incarnation of this node, as long as its cluster may still be alive.
-    fn calling_leader(&self) -> Option<&str> {
+    fn contacting_leader(&self) -> Option<&str> {
         let ttl = Duration::from_millis(LEADER_CONTACT_TTL_MS);
         let (leader, at) = self.leader_contact.as_ref()?;
         (at.elapsed() < ttl).then_some(leader)
     }
 
-    /// Whether a log message differs from the previous one. A node may retry four times per second for days, and must
-    /// not log every attempt.
-    fn is_new_message(&mut self, reason: &str) -> bool {
+    /// Remembers a reason, and returns whether it differs from the previous reason. A node may retry four times per
+    /// second for days, and must not log every attempt.
+    fn is_new_reason(&mut self, reason: &str) -> bool {
         let is_new = self.last_reason != reason;
         reason.clone_into(&mut self.last_reason);
         is_new
@@ -248,7 +249,7 @@ impl Joiner {
         &self,
         identities: &'a BTreeMap<String, Identity>,
     ) -> impl Iterator<Item = &'a str> {
-        let own = self.introduction.id;
+        let own = self.config.id;
         let others = identities.iter();
         let others = others.filter(move |(_, identity)| identity.bootstraps && identity.id != own);
         others.map(|(address, _)| address.as_str())
@@ -257,19 +258,18 @@ impl Joiner {
     /// Logs which seeds this node waits for before a cluster can be bootstrapped.
     fn log_missing_seeds(&mut self, identities: &BTreeMap<String, Identity>) {
         let founders: Vec<_> = self.other_bootstrappers(identities).collect();
-        let silent: Vec<_> = silent_seeds(&self.introduction.seeds, identities).collect();
+        let silent: Vec<_> = silent_seeds(&self.config.seeds, identities).collect();
         let (founders, silent) = (founders.join(", "), silent.join(", "));
-        if founders.len() + silent.len() > 0
-            && self.is_new_message(&format!("{founders}; {silent}"))
+        if founders.len() + silent.len() > 0 && self.is_new_reason(&format!("{founders}; {silent}"))
         {
             tracing::info!(silent, founders, "waiting for other seeds");
         }
     }
 
-    /// The time until the next round. While the leader has a session with this node, a round does nothing, so the
-    /// period is longer.
+    /// The time until the next round of asking the seeds. While the leader has a session with this node, a round does
+    /// nothing, so the period is longer.
     fn round_period(&self) -> Duration {
-        if self.registered && self.disconnected_at.is_none() {
+        if self.is_admitted && self.disconnected_at.is_none() {
             timers::GRID
         } else {
             Duration::from_millis(ROUND_INTERVAL_MS)
@@ -282,17 +282,14 @@ impl Joiner {
         let should_rejoin = self
             .disconnected_at
             .is_some_and(|since| since.elapsed() >= limit);
-        if self.busy || (self.registered && !should_rejoin) {
+        if self.is_busy || (self.is_admitted && !should_rejoin) {
             return;
         }
-        self.busy = true;
-        let (rpc_client, mut seeds, me) = (
-            self.rpc_client.clone(),
-            self.introduction.seeds.clone(),
-            ctx.address(),
-        );
-        let calling_leader = self.calling_leader().filter(|by| !by.is_empty());
-        seeds.extend(calling_leader.map(str::to_owned));
+        self.is_busy = true;
+        let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
+        let mut seeds = self.config.seeds.clone();
+        let leader = self.contacting_leader().filter(|leader| !leader.is_empty());
+        seeds.extend(leader.map(str::to_owned));
         seeds.sort();
         seeds.dedup();
         let requests = async move {
@@ -314,7 +311,7 @@ impl Joiner {
 
     /// Decides what to do after the seeds' answers.
     fn next_action(&self, identities: &BTreeMap<String, Identity>) -> Action {
-        let own = self.introduction.id;
+        let own = self.config.id;
         let cluster_of = |identity: &Identity| identity.cluster.map(|cluster| cluster.id);
         if let Some(cluster) = self.cluster() {
             // Ask the leader of this node's cluster, which may be this node itself. Never join another cluster.
@@ -326,31 +323,31 @@ impl Joiner {
                     .unwrap_or_else(|| self.fallback_address()),
             );
         }
-        let attempt = self.bootstrap.as_ref().map(|(cluster, _)| cluster.id);
+        let attempt = self.new_cluster.as_ref().map(|(cluster, _)| cluster.id);
         let is_foreign =
             |identity: &Identity| cluster_of(identity).is_some() && cluster_of(identity) != attempt;
         if let Some(address) = self.seed_to_join(identities, is_foreign) {
             return Action::Join(address);
         }
         // If a leader tries to reach this node or a seed, the leader's cluster is still alive on other nodes.
-        if self.calling_leader().is_some() || identities.values().any(|identity| identity.called) {
+        let seed_was_contacted = identities.values().any(|identity| identity.called);
+        if self.contacting_leader().is_some() || seed_was_contacted {
             return Action::Wait;
         }
-        let all_answered = all_have_answered(&self.introduction.seeds, identities);
-        let all_empty = identities
+        let all_answered = all_have_answered(&self.config.seeds, identities);
+        let none_has_cluster = identities
             .values()
             .all(|identity| identity.cluster.is_none());
-        // If the object store is slow, another seed may start an epoch long after it has claimed the epoch there.
+        // If the object store is slow, another seed may start an epoch long after claiming it in the archive.
         let has_rival = self.other_bootstrappers(identities).next().is_some();
-        let yield_limit = Duration::from_millis(INIT_YIELD_MS);
-        let should_yield = !self.introduction.init || self.started.elapsed() < yield_limit;
-        if has_rival && should_yield && self.bootstrap.is_none() {
+        let yield_limit = Duration::from_millis(INIT_RIVAL_WAIT_MS);
+        let should_yield = !self.config.init || self.started.elapsed() < yield_limit;
+        if has_rival && should_yield && self.new_cluster.is_none() {
             return Action::Wait;
         }
-        if self.introduction.init {
+        if self.config.init {
             let timed_out = self.started.elapsed() >= Duration::from_millis(INIT_TIMEOUT_MS);
-            let decided = all_answered || timed_out;
-            return if decided {
+            return if all_answered || timed_out {
                 Action::BootstrapAlone
             } else {
                 Action::Wait
@@ -364,17 +361,18 @@ impl Joiner {
         let first = voters.next().or(identities.values().next());
         let is_first_seed = first.is_some_and(|identity| identity.id == own);
         let has_new_seed = |(_, attempt): &(ClusterId, Configuration)| {
-            let mut living = identities.values().map(|identity| identity.id);
-            !living.all(|id| attempt.contacts.contains_key(&id))
+            let mut current_ids = identities.values().map(|identity| identity.id);
+            !current_ids.all(|id| attempt.contacts.contains_key(&id))
         };
-        match (&self.bootstrap, seed_conflict(identities)) {
-            (Some(attempt), _) if !(all_answered && all_empty && has_new_seed(attempt)) => {
+        // An attempt continues, unless all seeds have answered, none has accepted it, and a seed has restarted.
+        match (&self.new_cluster, seed_conflict(identities)) {
+            (Some(attempt), _) if !(all_answered && none_has_cluster && has_new_seed(attempt)) => {
                 Action::Bootstrap
             }
             (Some(_), _) if has_rival => Action::Yield,
             (_, Some(reason)) => Action::Refuse(reason),
             (Some(_), None) => Action::RestartBootstrap,
-            (None, None) if is_first_seed && all_answered && all_empty => Action::Bootstrap,
+            (None, None) if is_first_seed && all_answered && none_has_cluster => Action::Bootstrap,
             (None, None) => Action::Wait,
         }
     }
@@ -402,17 +400,17 @@ impl Joiner {
         } else {
             with_leader
         };
-        let index = self.attempts.checked_rem(candidates.len())?;
+        let index = self.join_attempts.checked_rem(candidates.len())?;
         Some(candidates[index].0.clone())
     }
 
-    /// The address to ask if no node of this node's cluster responds. A node that cannot vote never leads, so it asks
-    /// a seed, not itself. To a worker whose token was revoked, seeds send nothing but the reason for the rejection.
+    /// The address to ask if no node of this node's cluster responds. A node that cannot vote never leads, so it asks a
+    /// seed, not itself. In this way, a worker also learns from the seed that its token was revoked.
     fn fallback_address(&self) -> String {
-        let own = &self.introduction.contact;
-        let others = self.introduction.seeds.iter();
+        let own = &self.config.contact;
+        let others = self.config.seeds.iter();
         let others: Vec<_> = others.filter(|seed| **seed != own.address).collect();
-        match self.attempts.checked_rem(others.len()) {
+        match self.join_attempts.checked_rem(others.len()) {
             Some(index) if !own.may_vote => others[index].clone(),
             _ => own.address.clone(),
         }
@@ -420,12 +418,12 @@ impl Joiner {
 
     /// Abandons this node's bootstrap attempt, unless a seed has accepted it. Called when another cluster was found.
     fn abandon_attempt(&mut self, identities: &BTreeMap<String, Identity>) {
-        let accepted = |(cluster, _): &(ClusterId, Configuration)| {
+        let is_accepted = |(cluster, _): &(ClusterId, Configuration)| {
             let mut seeds = identities.values();
             seeds.any(|identity| identity.cluster.is_some_and(|own| own.id == cluster.id))
         };
         if self.cluster().is_none() {
-            self.bootstrap = self.bootstrap.take().filter(accepted);
+            self.new_cluster = self.new_cluster.take().filter(is_accepted);
         }
     }
 
@@ -435,14 +433,14 @@ impl Joiner {
             "an incarnation must never change its cluster"
         );
         self.cluster.send_replace(Some(cluster));
-        self.drop_loaded_state();
+        self.drop_loaded_snapshot();
         self.start_raft(StartRaft { cluster, bootstrap });
     }
 
     fn start_raft(&self, message: StartRaft) {
         let (accepted, exit_reason) = (self.peer.send(message), self.exit_reason.clone());
         tokio::task::spawn_local(async move {
-            // No answer means that the node is stopping.
+            // `false` means that the Raft peer has refused to start. No answer means that the node is stopping.
             if accepted.await == Ok(false) {
                 let reason = "it promised a later epoch than its cluster's";
                 request_exit(&exit_reason, format!("{reason}: it must be started again"));
@@ -453,12 +451,12 @@ impl Joiner {
 
 /// Makes this process exit. Its supervisor then starts a new one.
 fn request_exit(exit_reason: &watch::Sender<Option<String>>, reason: String) {
-    let is_new = |exit_reason: &mut Option<String>| {
-        let first = exit_reason.is_none();
+    let set_if_empty = |exit_reason: &mut Option<String>| {
+        let was_empty = exit_reason.is_none();
         exit_reason.get_or_insert_with(|| reason.clone());
-        first
+        was_empty
     };
-    if exit_reason.send_if_modified(is_new) {
+    if exit_reason.send_if_modified(set_if_empty) {
         tracing::error!(reason, "this process must end");
     }
 }
@@ -477,40 +475,39 @@ impl Handler<RoundEnded> for Joiner {
 
     fn handle(&mut self, RoundEnded { identities }: RoundEnded, ctx: &mut Self::Context) {
         if self.cluster().is_some() {
-            self.forward_bootstrap(&identities, ctx);
+            self.forward_new_cluster(&identities, ctx);
         }
         let next = self.next_action(&identities);
-        let is_new_attempt = next == Action::Bootstrap && self.bootstrap.is_none();
+        let is_new_attempt = next == Action::Bootstrap && self.new_cluster.is_none();
         if self.bootstrap_delay.must_wait(is_new_attempt) {
-            self.busy = false;
+            self.is_busy = false;
             return;
         }
         match next {
             Action::Join(address) => {
                 self.abandon_attempt(&identities);
-                let to = identities
-                    .get(&address)
-                    .and_then(|identity| identity.cluster);
-                self.join(address, to, ctx);
+                let seed = identities.get(&address);
+                let seed_cluster = seed.and_then(|identity| identity.cluster);
+                self.join(address, seed_cluster, ctx);
             }
             Action::RestartBootstrap => {
-                self.bootstrap = None;
+                self.new_cluster = None;
                 self.begin_bootstrap(Some(&identities), ctx);
             }
             Action::Yield => {
-                self.bootstrap = None;
-                self.busy = false;
+                self.new_cluster = None;
+                self.is_busy = false;
             }
             Action::Bootstrap => self.begin_bootstrap(Some(&identities), ctx),
             Action::BootstrapAlone => self.begin_bootstrap(None, ctx),
-            Action::Refuse(refused) => {
-                self.busy = false;
-                if self.is_new_message(&refused) {
-                    tracing::error!(reason = refused, "no cluster is formed");
+            Action::Refuse(conflict) => {
+                self.is_busy = false;
+                if self.is_new_reason(&conflict) {
+                    tracing::error!(reason = conflict, "no cluster is formed");
                 }
             }
             Action::Wait => {
-                self.busy = false;
+                self.is_busy = false;
                 self.log_missing_seeds(&identities);
             }
         }
@@ -520,41 +517,32 @@ impl Handler<RoundEnded> for Joiner {
 impl Handler<Form> for Joiner {
     type Result = Result<(), FormRefused>;
 
-    fn handle(
-        &mut self,
-        Form {
-            cluster,
-            configuration,
-        }: Form,
-        _: &mut Self::Context,
-    ) -> Self::Result {
+    fn handle(&mut self, form: Form, _: &mut Self::Context) -> Self::Result {
+        let (cluster, configuration) = (form.cluster, form.configuration);
+        let is_other_cluster = |(own, _): &(ClusterId, Configuration)| *own != cluster;
         match self.cluster() {
             Some(own) if own == cluster => Ok(()),
             Some(own) => {
                 let reason = format!("this node belongs to cluster {:016x}", own.id);
                 Err(FormRefused::ClusterExists(reason))
             }
-            None if !configuration.contacts.contains_key(&self.introduction.id) => {
+            None if !configuration.contacts.contains_key(&self.config.id) => {
                 let reason = "the configuration names another incarnation of this node";
                 Err(FormRefused::Invalid(reason))
             }
-            None if self
-                .bootstrap
-                .as_ref()
-                .is_some_and(|(own, _)| *own != cluster) =>
-            {
+            None if self.new_cluster.as_ref().is_some_and(is_other_cluster) => {
                 tracing::warn!(
                     "two seeds try to bootstrap a cluster each: give all nodes the same seeds"
                 );
                 let reason = "this node is bootstrapping another cluster";
                 Err(FormRefused::Invalid(reason))
             }
-            None if self.calling_leader().is_some() => {
+            None if self.contacting_leader().is_some() => {
                 let reason = "a leader called for an earlier process of this node".to_owned();
                 Err(FormRefused::ClusterExists(reason))
             }
             None => {
-                self.bootstrap = Some((cluster, configuration.clone()));
+                self.new_cluster = Some((cluster, configuration.clone()));
                 self.enter_cluster(cluster, Some(configuration));
                 Ok(())
             }
@@ -562,16 +550,16 @@ impl Handler<Form> for Joiner {
     }
 }
 
-impl Handler<Adopt> for Joiner {
+impl Handler<EnterEpoch> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, Adopt(cluster): Adopt, _: &mut Self::Context) {
+    fn handle(&mut self, EnterEpoch(cluster): EnterEpoch, _: &mut Self::Context) {
         match self.cluster() {
             Some(own) if own.precedes(cluster) => {
-                self.bootstrap = None;
+                self.new_cluster = None;
                 self.enter_cluster(cluster, None);
             }
-            // This node may have promised to leave this epoch for a recovery that then failed. So restart Raft.
+            // This node may have stopped Raft for a recovery that then failed. So start Raft again.
             Some(own) if own == cluster => self.start_raft(StartRaft {
                 cluster,
                 bootstrap: None,
@@ -586,11 +574,14 @@ impl Handler<GetJoinState> for Joiner {
 
     fn handle(&mut self, _: GetJoinState, _: &mut Self::Context) -> Self::Result {
         let cluster = self.cluster();
-        let is_claiming = self.restoring.as_ref().is_some_and(Restoring::is_claiming);
+        let is_claiming = self
+            .restore_state
+            .as_ref()
+            .is_some_and(RestoreState::is_claiming);
         MessageResult(JoinState {
             cluster,
-            called: cluster.is_none() && self.calling_leader().is_some(),
-            bootstraps: cluster.is_none() && (is_claiming || self.bootstrap.is_some()),
+            called: cluster.is_none() && self.contacting_leader().is_some(),
+            bootstraps: cluster.is_none() && (is_claiming || self.new_cluster.is_some()),
         })
     }
 }

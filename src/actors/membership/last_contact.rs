@@ -2,7 +2,8 @@
 //! only if it responded recently.
 //!
 //! The Node's Ready condition is not enough. The condition stays true for ten seconds after the process dies, and for
-//! ten more seconds under a new leader. In that time, a dead node could be chosen instead of a living node.
+//! ten more seconds if the leader changes meanwhile. In that time, a dead node could be chosen instead of a living
+//! node.
 //!
 //! When a member is removed, its last response is forgotten, because the member may have been removed for not
 //! responding. The node must then respond again. A living node does so within one poll interval.
@@ -24,17 +25,18 @@ pub struct NodeContact(pub PeerId);
 #[derive(Debug, Default)]
 pub(super) struct LastContact {
     last_response_at: BTreeMap<PeerId, Instant>,
+    /// The members at the last call of `set_members`.
     members: BTreeSet<PeerId>,
 }
 
 impl LastContact {
-    /// Records an answer of a node.
+    /// Records that a node has responded.
     pub(super) fn on_response(&mut self, id: PeerId, now: Instant) {
         self.last_response_at.insert(id, now);
     }
 
-    /// Sets the present members, and forgets the contacts of those that were removed.
-    pub(super) fn on_members(&mut self, members: impl Iterator<Item = PeerId>) {
+    /// Sets the current members, and forgets the last response of each member that was removed.
+    pub(super) fn set_members(&mut self, members: impl Iterator<Item = PeerId>) {
         let previous = std::mem::replace(&mut self.members, members.collect());
         for removed in previous.difference(&self.members) {
             self.last_response_at.remove(removed);
@@ -65,9 +67,9 @@ mod tests {
         assert_eq!(
             last_contact.silence(removed, at(0)),
             Duration::MAX,
-            "the node has never responded"
+            "a node that has never responded should count as silent forever"
         );
-        last_contact.on_members([kept, removed].into_iter());
+        last_contact.set_members([kept, removed].into_iter());
         for id in [kept, removed] {
             last_contact.on_response(id, at(0));
             assert_eq!(
@@ -75,14 +77,14 @@ mod tests {
                 Duration::from_millis(700)
             );
         }
-        last_contact.on_members([kept].into_iter());
+        last_contact.set_members([kept].into_iter());
         assert_eq!(
             last_contact.silence(kept, at(700)),
             Duration::from_millis(700)
         );
         assert_eq!(last_contact.silence(removed, at(700)), Duration::MAX);
         last_contact.on_response(removed, at(900));
-        last_contact.on_members([kept].into_iter());
+        last_contact.set_members([kept].into_iter());
         assert_eq!(
             last_contact.silence(removed, at(1_000)),
             Duration::from_millis(100)
@@ -91,7 +93,7 @@ mod tests {
         assert_eq!(
             last_contact.silence(removed, at(1_000)),
             Duration::MAX,
-            "`retain` removed the node"
+            "`retain` should have removed the node"
         );
     }
 }

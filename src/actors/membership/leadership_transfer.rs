@@ -10,7 +10,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use crate::raft::{Candidate, PeerId, Status};
+use crate::raft::{MemberCandidate, PeerId, Status};
 
 /// A voter that has not responded for longer than this is not chosen. Such a voter is unlikely to take over within an
 /// election timeout, and after that timeout the Raft core aborts the transfer.
@@ -28,16 +28,16 @@ pub enum Leaving {
     /// The node's machine may be paused or terminated soon. Leadership is transferred only once. Otherwise leadership
     /// would move from node to node forever if all machines are at risk.
     AtRisk,
-    /// Its machine has received a termination notice.
+    /// The node's machine has received a termination notice.
     Announced,
-    /// Its process is about to end.
+    /// The node's process is about to end.
     Now,
 }
 
-/// Reports whether this node is about to go away. If it is, the node transfers leadership to a suitable voter.
+/// Reports whether this node is about to go away. A leader that goes away transfers leadership to a suitable voter.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
-pub struct Leave(pub Leaving);
+pub struct SetLeaving(pub Leaving);
 
 /// Whether this node is about to go away, and when it last tried to transfer leadership.
 #[derive(Debug, Default)]
@@ -47,14 +47,14 @@ pub(super) struct ShutdownTransfer {
 }
 
 impl ShutdownTransfer {
-    /// The last value that [`Leave`] set.
+    /// The last value that [`SetLeaving`] set.
     pub(super) fn leaving(&self) -> Leaving {
         self.leaving
     }
 
     /// Records whether this node is leaving. Once the value is `Now`, it never changes again. `Now` also lets the next
     /// attempt start at once, because the process will exit in about a second.
-    pub(super) fn on_leave(&mut self, leaving: Leaving) {
+    pub(super) fn set_leaving(&mut self, leaving: Leaving) {
         if self.leaving == Leaving::Now {
             return;
         }
@@ -63,7 +63,7 @@ impl ShutdownTransfer {
     }
 
     /// Called when this node becomes leader again. The last transfer succeeded, so the next one need not wait.
-    pub(super) fn on_leadership(&mut self) {
+    pub(super) fn on_became_leader(&mut self) {
         self.last_attempt = None;
     }
 
@@ -87,21 +87,22 @@ impl ShutdownTransfer {
 ///
 /// With [`Leaving::Now`], a voter with a termination notice also qualifies, because any transfer is better than an
 /// election.
-pub(super) fn successor(
+pub(super) fn choose_successor(
     status: &Status,
-    candidates: &BTreeMap<PeerId, Candidate>,
+    candidates: &BTreeMap<PeerId, MemberCandidate>,
     leaving: Leaving,
 ) -> Option<PeerId> {
-    let is_evicting = |peer: &PeerId| candidates.get(peer).is_none_or(|c| c.evicting);
+    // A voter that is not a known candidate is treated like a voter with a termination notice.
+    let is_terminating = |peer: &PeerId| candidates.get(peer).is_none_or(|c| c.has_notice);
     let is_dead = |peer: &PeerId| candidates.get(peer).is_some_and(|c| c.proven_dead);
     let voters = status.configuration.voters.iter().copied();
     voters
         .filter(|peer| *peer != status.id && !is_dead(peer))
-        .filter(|peer| leaving == Leaving::Now || !is_evicting(peer))
+        .filter(|peer| leaving == Leaving::Now || !is_terminating(peer))
         .filter_map(|peer| Some((peer, status.progress.get(&peer)?)))
         .filter(|(_, progress)| progress.silent < Duration::from_millis(SILENCE_MS_MAX))
         .filter(|(_, progress)| !progress.gone)
-        .min_by_key(|(peer, progress)| (is_evicting(peer), Reverse(progress.matched), *peer))
+        .min_by_key(|(peer, progress)| (is_terminating(peer), Reverse(progress.matched), *peer))
         .map(|(peer, _)| peer)
 }
 
@@ -110,8 +111,8 @@ mod tests {
     use super::*;
     use crate::raft::{Configuration, PeerProgress, Role};
 
-    /// Peer 1 is the leader. Each voter is `(id, matched index, milliseconds without a response, has a termination
-    /// notice)`.
+    /// Returns the successor of peer 1, the leader. Each voter is `(id, matched index, milliseconds without a response,
+    /// has a termination notice)`.
     fn successor_of(voters: &[(u64, u64, u64, bool)], leaving: Leaving) -> Option<u64> {
         let progress = |matched, silent| PeerProgress {
             matched,
@@ -120,9 +121,9 @@ mod tests {
             caught_up: true,
             snapshot: None,
         };
-        let candidate = |evicting| Candidate {
-            evicting,
-            ..Candidate::default()
+        let candidate = |has_notice| MemberCandidate {
+            has_notice,
+            ..MemberCandidate::default()
         };
         let ids = voters.iter().map(|(id, ..)| PeerId(*id));
         let status = Status {
@@ -142,48 +143,48 @@ mod tests {
                 .map(|(id, matched, silent, _)| (PeerId(*id), progress(*matched, *silent)))
                 .collect(),
         };
-        let mut candidates: BTreeMap<PeerId, Candidate> = voters
+        let mut candidates: BTreeMap<PeerId, MemberCandidate> = voters
             .iter()
-            .map(|(id, _, _, evicting)| (PeerId(*id), candidate(*evicting)))
+            .map(|(id, _, _, has_notice)| (PeerId(*id), candidate(*has_notice)))
             .collect();
         candidates.insert(PeerId(1), candidate(true));
-        successor(&status, &candidates, leaving).map(|peer| peer.0)
+        choose_successor(&status, &candidates, leaving).map(|peer| peer.0)
     }
 
     #[tokio::test]
     async fn an_exiting_process_does_not_wait_after_a_failed_attempt() {
         tokio::time::pause();
-        let mut shutdown = ShutdownTransfer::default();
-        shutdown.on_leave(Leaving::Announced);
-        assert!(!shutdown.must_wait());
-        shutdown.on_attempt();
-        shutdown.on_leave(Leaving::Announced);
+        let mut transfer = ShutdownTransfer::default();
+        transfer.set_leaving(Leaving::Announced);
+        assert!(!transfer.must_wait());
+        transfer.on_attempt();
+        transfer.set_leaving(Leaving::Announced);
         assert!(
-            shutdown.must_wait(),
-            "a repeated notice does not end the delay"
+            transfer.must_wait(),
+            "a repeated notice should not end the delay"
         );
-        shutdown.on_leave(Leaving::Now);
-        assert!(!shutdown.must_wait());
-        shutdown.on_attempt();
-        shutdown.on_leave(Leaving::Now);
-        shutdown.on_leave(Leaving::No);
-        assert!(shutdown.must_wait() && shutdown.leaving() == Leaving::Now);
+        transfer.set_leaving(Leaving::Now);
+        assert!(!transfer.must_wait());
+        transfer.on_attempt();
+        transfer.set_leaving(Leaving::Now);
+        transfer.set_leaving(Leaving::No);
+        assert!(transfer.must_wait() && transfer.leaving() == Leaving::Now);
         tokio::time::advance(Duration::from_millis(RETRY_DELAY_MS)).await;
-        assert!(!shutdown.must_wait());
-        shutdown.on_attempt();
-        shutdown.on_leadership();
-        assert!(!shutdown.must_wait());
+        assert!(!transfer.must_wait());
+        transfer.on_attempt();
+        transfer.on_became_leader();
+        assert!(!transfer.must_wait());
     }
 
     #[test]
     fn a_machine_at_risk_transfers_leadership_only_once() {
-        let mut shutdown = ShutdownTransfer::default();
-        shutdown.on_leave(Leaving::AtRisk);
-        shutdown.on_attempt();
-        assert_eq!(shutdown.leaving(), Leaving::No);
-        shutdown.on_leave(Leaving::Announced);
-        shutdown.on_attempt();
-        assert_eq!(shutdown.leaving(), Leaving::Announced);
+        let mut transfer = ShutdownTransfer::default();
+        transfer.set_leaving(Leaving::AtRisk);
+        transfer.on_attempt();
+        assert_eq!(transfer.leaving(), Leaving::No);
+        transfer.set_leaving(Leaving::Announced);
+        transfer.on_attempt();
+        assert_eq!(transfer.leaving(), Leaving::Announced);
     }
 
     #[test]

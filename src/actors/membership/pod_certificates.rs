@@ -2,18 +2,18 @@
 //! signer's result.
 //!
 //! An attacker may control the node, so the node may choose only the public key. The leader reads the pod's identity
-//! and the certificate's parameters from the store, as Kubernetes' `NodeRestriction` requires.
+//! and the certificate's parameters from the store, as Kubernetes' `NodeRestriction` admission plugin requires.
 
 use actix::Recipient;
 use k8s_openapi::ByteString;
 use kagero_trust::CertificateRequest;
 use serde_json::{Value, json};
 
-use super::workers::{WorkerDesk, owns_node_name};
+use super::workers::{WorkerService, owns_node_name};
 use crate::actors::protocol::errors;
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::workers::PodCertificateCall;
-use crate::env::network::Speaker;
+use crate::env::network::PeerRole;
 use crate::resource::pod_certificate::{Source, Verdict};
 use crate::resource::{Deletion, Precondition, Request, ResourceName, Status, Verb, Writer};
 use crate::store::View;
@@ -27,22 +27,23 @@ const PLURAL: &str = "podcertificaterequests";
 /// bytes.
 const STUB_BYTES_MAX: usize = 1_024;
 
-impl WorkerDesk {
+impl WorkerService {
     /// Returns the state of the PodCertificateRequest for the public key in `call`. Creates the PodCertificateRequest
     /// if it does not exist.
     pub async fn pod_certificate(
         &self,
-        speaker: &Speaker,
+        peer_role: &PeerRole,
         call: &PodCertificateCall,
         submit: Recipient<Submit>,
     ) -> Result<Verdict, Status> {
-        let (verdict, write) = decide(&self.view()?, speaker, call)?;
+        let (verdict, write) = plan_response(&self.view()?, peer_role, call)?;
         let Some(write) = write else {
             return Ok(verdict);
         };
         let replies = submit.send(Submit(vec![write])).await;
         match replies.map_err(|_| errors::stopping())?.pop() {
-            // A retry would fail again, so report the error.
+            // The write is invalid (400, 422), forbidden (403) or over the quota (507). A retry would fail again, so
+            // tell the node that its request is refused.
             Some(Err(status)) if matches!(status.code, 400 | 403 | 422 | 507) => {
                 Ok(Verdict::Refused(status.message))
             }
@@ -60,7 +61,7 @@ fn read_object(view: &View, key: &str) -> Option<Value> {
 /// node and has not ended.
 fn authorized_source(
     view: &View,
-    speaker: &Speaker,
+    peer_role: &PeerRole,
     call: &PodCertificateCall,
 ) -> Option<(Value, Source)> {
     let pod = read_object(
@@ -69,10 +70,10 @@ fn authorized_source(
     );
     let pod = pod.filter(|pod| pod["metadata"]["uid"] == call.pod.uid)?;
     let node = pod["spec"]["nodeName"].as_str()?;
-    let is_from_pods_node = match speaker {
-        Speaker::Member => true,
-        Speaker::Worker(worker) => worker.node == node && owns_node_name(view, worker),
-        Speaker::Stranger => false,
+    let is_from_pods_node = match peer_role {
+        PeerRole::Member => true,
+        PeerRole::Worker(worker) => worker.node == node && owns_node_name(view, worker),
+        PeerRole::Stranger => false,
     };
     let has_ended = matches!(
         pod["status"]["phase"].as_str(),
@@ -83,13 +84,13 @@ fn authorized_source(
 }
 
 /// Returns the response for the node, and the write that is needed, if any.
-fn decide(
+fn plan_response(
     view: &View,
-    speaker: &Speaker,
+    peer_role: &PeerRole,
     call: &PodCertificateCall,
 ) -> Result<(Verdict, Option<Request>), Status> {
     let not_found = || Status::new(404, "NotFound", "no such pod with that source on this node");
-    let (pod, source) = authorized_source(view, speaker, call).ok_or_else(not_found)?;
+    let (pod, source) = authorized_source(view, peer_role, call).ok_or_else(not_found)?;
     let namespace = &call.pod.namespace;
     if call.stub.len() > STUB_BYTES_MAX {
         return Err(Status::bad_request("the PKCS #10 request is too large"));
@@ -125,8 +126,8 @@ fn decide(
         let delete = WRITER.request(resource, namespace, Some(&name), verb);
         return Ok((Verdict::Pending, Some(delete)));
     }
-    let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-    let node = read_object(view, &format!("nodes//{node}")).ok_or_else(not_found)?;
+    let node_name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+    let node = read_object(view, &format!("nodes//{node_name}")).ok_or_else(not_found)?;
     let account = pod["spec"]["serviceAccountName"]
         .as_str()
         .unwrap_or("default");

@@ -21,12 +21,13 @@ use crate::actors::raft::cluster_view::ClusterView;
 /// 3 asks the next leader, in case the leader of round 2 has just lost leadership.
 const ROUNDS_MAX: usize = 3;
 
-/// Whether the cluster has removed this node. Asks the members that this node last knew, itself included, and the leaders
-/// that they name.
+/// Whether the cluster has removed this node. Asks the members that this node last knew, including this node itself.
+/// Then asks the leaders that those members name.
 pub(crate) async fn is_removed(cluster_view: ClusterView, rpc_client: Addr<RpcClient>) -> bool {
     let soft_state = &cluster_view.soft_state;
     // A later epoch of the same cluster counts too, because that epoch began without this node.
-    let is_ours = |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
+    let is_our_cluster =
+        |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
     let mut addresses: BTreeSet<String> = cluster_view
         .contacts()
         .map(|contact| contact.address)
@@ -38,8 +39,9 @@ pub(crate) async fn is_removed(cluster_view: ClusterView, rpc_client: Addr<RpcCl
             .iter()
             .map(|address| ask_identity(&rpc_client, address));
         let answers = futures::future::join_all(requests).await;
-        let is_ours = |identity: &Identity| identity.cluster.is_some_and(is_ours);
+        let is_ours = |identity: &Identity| identity.cluster.is_some_and(is_our_cluster);
         let answers: Vec<_> = answers.into_iter().flatten().filter(is_ours).collect();
+        // Only a leader lists the members in its answer.
         let lists_members = |identity: &Identity| !identity.members.is_empty();
         if answers
             .iter()

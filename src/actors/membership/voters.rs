@@ -1,5 +1,5 @@
-//! [`Membership`] runs on the leader. It admits new incarnations (an incarnation is one run of a node's process), keeps
-//! enough living voters, and transfers leadership when this node goes away.
+//! [`Membership`] runs on the leader. It admits new incarnations (an incarnation is one run of a node's process),
+//! replaces dead voters, and transfers leadership when this node goes away.
 //!
 //! `plan_membership` in `crate::raft` chooses the voters. This file provides its inputs: the Node objects and the
 //! peers' progress. `admission.rs` decides which process may have a node's name.
@@ -17,21 +17,23 @@ use super::admission::{Admit, Holder};
 use super::cloud::InstanceStatuses;
 use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
-use super::leadership_transfer::{Leave, Leaving, ShutdownTransfer, successor};
+use super::leadership_transfer::{Leaving, SetLeaving, ShutdownTransfer, choose_successor};
 use super::workers::{check_unique_id, check_unique_key, check_worker_name, reject_member_name};
 use crate::actors::periodic::{VaryingTimer, every_varying};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::actors::protocol::registration::{register, registered};
+use crate::actors::protocol::registration::{read_registration, register};
 use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::peer::transfer::Transfer;
+use crate::actors::raft::peer::transfer::TransferLeadership;
 use crate::actors::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
 use crate::env::cloud::Cloud;
 use crate::env::timers;
-use crate::raft::{self, Candidate, Change, ClusterId, Limits, PeerId, plan_membership};
+use crate::raft::{
+    self, Change, ClusterId, MemberCandidate, MembershipLimits, PeerId, plan_membership,
+};
 use crate::resource::Status;
-use crate::resource::cache::nodes::{eviction, is_ready};
+use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::store::{Event, Revision, View};
 use known_nodes::{KnownNode, KnownNodes};
 use token_limit::TokenLimit;
@@ -50,7 +52,7 @@ const NAME_TIMEOUT_MS: u64 = 10_000;
 /// Node label that holds the failure domain.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// A membership change was tried.
+/// The Raft peer has accepted or rejected a membership change.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct ReconfigureFinished {
@@ -58,15 +60,15 @@ struct ReconfigureFinished {
     result: Result<(), raft::Rejected>,
 }
 
-/// The cloud answered which members are gone.
+/// The cloud has reported that the machines of these members are gone.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct InstancesGone(BTreeSet<PeerId>);
 
-/// The status of the Raft core was read.
+/// The Raft peer has answered with its status.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct StatusRead {
+struct RaftStatusReceived {
     status: Option<raft::Status>,
 }
 
@@ -80,6 +82,7 @@ pub struct Membership {
     /// The newest state, while this node leads.
     view: Option<View>,
     nodes: KnownNodes,
+    /// Limits how many nodes may join with one token.
     token_limit: TokenLimit,
     /// Whether a check or a change is under way.
     is_busy: bool,
@@ -89,15 +92,15 @@ pub struct Membership {
     timer: Option<VaryingTimer>,
     /// Until this time, checks are [`CHECK_INTERVAL_MS`] apart.
     fast_checks_until: Instant,
-    /// Tracks a shutdown that this process announced itself. A shutdown that another program announced is stored in
-    /// this node's Node object instead.
+    /// Tracks a shutdown that this process announced itself. If another program announced the shutdown, the
+    /// announcement is in this node's Node object instead.
     shutdown: ShutdownTransfer,
-    cloud: InstanceStatuses,
+    instances: InstanceStatuses,
     last_contact: LastContact,
 }
 
 impl Membership {
-    /// An idle actor.
+    /// Creates an actor that is idle until this node leads.
     pub fn new(
         id: PeerId,
         peer: Addr<RaftPeer>,
@@ -120,7 +123,7 @@ impl Membership {
             timer: None,
             fast_checks_until: Instant::now(),
             shutdown: ShutdownTransfer::default(),
-            cloud: InstanceStatuses::new(cloud),
+            instances: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
         }
     }
@@ -130,7 +133,7 @@ impl Membership {
     /// A node is proven dead if the cloud reports its machine as gone, or if a later process has registered with the
     /// same node name and the same machine id. The machine id alone is no proof, because a machine may run several
     /// nodes, and cloned machines share their ids. The machine id that a worker reports is not trusted.
-    fn candidates(&self, status: &raft::Status) -> BTreeMap<PeerId, Candidate> {
+    fn candidates(&self, status: &raft::Status) -> BTreeMap<PeerId, MemberCandidate> {
         let mut candidates = BTreeMap::new();
         for (id, bytes) in &status.configuration.contacts {
             let Ok(contact) = Contact::decode(bytes) else {
@@ -138,28 +141,30 @@ impl Membership {
             };
             let node = self.nodes.named(&contact.name);
             let is_superseded = node.is_some_and(|name_holder| {
-                let is_member = name_holder.contact.token.is_none();
-                is_member
+                let is_worker = name_holder.contact.token.is_some();
+                !is_worker
                     && name_holder.id != *id
                     && name_holder.contact.machine_id == contact.machine_id
             });
             let current_node = node.filter(|node| node.id == *id);
             candidates.insert(
                 *id,
-                Candidate {
-                    proven_dead: is_superseded || self.cloud.is_gone(*id),
-                    evicting: current_node.is_some_and(|node| node.candidate.evicting),
+                MemberCandidate {
+                    proven_dead: is_superseded || self.instances.is_gone(*id),
+                    has_notice: current_node.is_some_and(|node| node.candidate.has_notice),
                     ..candidate(&contact)
                 },
             );
         }
         for node in self.nodes.iter() {
-            candidates.entry(node.id).or_insert_with(|| Candidate {
-                // A dead node's Node object stays Ready for a few seconds. The node must not become a member again.
-                proven_dead: self.cloud.is_gone(node.id),
-                silent: self.silence(node),
-                ..node.candidate.clone()
-            });
+            candidates
+                .entry(node.id)
+                .or_insert_with(|| MemberCandidate {
+                    // A dead node's Node object stays Ready for a few seconds. The node must not become a member again.
+                    proven_dead: self.instances.is_gone(node.id),
+                    silent: self.silence(node),
+                    ..node.candidate.clone()
+                });
         }
         candidates
     }
@@ -193,8 +198,8 @@ impl Membership {
         let mut nodes = nodes.filter_map(|event| event.current.as_ref());
         nodes.any(|record| {
             let node: Option<Node> = serde_json::from_slice(&record.value).ok();
-            let eviction = node.as_ref().and_then(eviction);
-            eviction.is_some_and(|eviction| eviction.incarnation == self.id.to_string())
+            let notice = node.as_ref().and_then(termination_notice_of);
+            notice.is_some_and(|notice| notice.incarnation == self.id.to_string())
         })
     }
 
@@ -202,27 +207,27 @@ impl Membership {
     fn transfer_leadership(
         &mut self,
         status: &raft::Status,
-        candidates: &BTreeMap<PeerId, Candidate>,
+        candidates: &BTreeMap<PeerId, MemberCandidate>,
     ) -> bool {
-        let has_notice = candidates.get(&self.id).is_some_and(|node| node.evicting);
+        let has_notice = candidates.get(&self.id).is_some_and(|node| node.has_notice);
         let leaving = self.shutdown.leaving();
         if leaving == Leaving::No && !has_notice {
             return false;
         }
-        let next = successor(status, candidates, leaving).filter(|_| !self.shutdown.must_wait());
-        let Some(next) = next else {
+        let successor = choose_successor(status, candidates, leaving);
+        let Some(successor) = successor.filter(|_| !self.shutdown.must_wait()) else {
             return false;
         };
-        tracing::info!(to = %next, "transferring leadership, because this node goes away");
+        tracing::info!(to = %successor, "transferring leadership, because this node goes away");
         self.shutdown.on_attempt();
-        self.peer.do_send(Transfer(next));
+        self.peer.do_send(TransferLeadership(successor));
         true
     }
 
     /// Asks the cloud whether the machines of unresponsive members still exist. The answer arrives as `InstancesGone`.
     fn query_cloud(&mut self, status: &raft::Status, ctx: &mut Context<Self>) {
         let me = ctx.address();
-        if let Some(query) = self.cloud.next_query(status) {
+        if let Some(query) = self.instances.next_query(status) {
             let request = async move { me.do_send(InstancesGone(query.await)) };
             ctx.spawn(request.into_actor(self));
         }
@@ -263,21 +268,22 @@ impl Membership {
             // No answer means that the node is stopping.
             if let Ok(status) = peer.send(GetStatus).await {
                 let status = status.map(|(_, status)| status);
-                me.do_send(StatusRead { status });
+                me.do_send(RaftStatusReceived { status });
             }
         };
         ctx.spawn(read.into_actor(self));
     }
 }
 
-fn candidate(contact: &Contact) -> Candidate {
-    Candidate {
+/// Builds a candidate that is alive and has no termination notice.
+fn candidate(contact: &Contact) -> MemberCandidate {
+    MemberCandidate {
         proven_dead: false,
         silent: Duration::ZERO,
         contact: contact.encode(),
         may_vote: contact.may_vote,
         zone: contact.labels.get(ZONE_LABEL).cloned().unwrap_or_default(),
-        evicting: false,
+        has_notice: false,
         name: contact.name.clone(),
     }
 }
@@ -299,7 +305,7 @@ impl Handler<BecameLeader> for Membership {
         self.nodes = KnownNodes::default();
         self.last_contact = LastContact::default();
         self.is_busy = false;
-        self.shutdown.on_leadership();
+        self.shutdown.on_became_leader();
         if self.shutdown.leaving() != Leaving::No {
             self.check_soon(ctx);
         }
@@ -334,41 +340,47 @@ impl Handler<NodeContact> for Membership {
     }
 }
 
-impl Handler<Leave> for Membership {
+impl Handler<SetLeaving> for Membership {
     type Result = ();
 
-    fn handle(&mut self, Leave(leaving): Leave, ctx: &mut Self::Context) {
-        self.shutdown.on_leave(leaving);
+    fn handle(&mut self, SetLeaving(leaving): SetLeaving, ctx: &mut Self::Context) {
+        self.shutdown.set_leaving(leaving);
         if leaving != Leaving::No {
             self.check_soon(ctx);
         }
     }
 }
 
-impl Handler<StatusRead> for Membership {
+impl Handler<RaftStatusReceived> for Membership {
     type Result = ();
 
-    fn handle(&mut self, StatusRead { status }: StatusRead, ctx: &mut Self::Context) {
+    fn handle(
+        &mut self,
+        RaftStatusReceived { status }: RaftStatusReceived,
+        ctx: &mut Self::Context,
+    ) {
         let (Some(view), Some(status)) = (&self.view, status) else {
             return self.finish_check(ctx);
         };
         if !self.nodes.refresh(view) {
+            // Some Nodes are not decoded yet. The next check decodes more of them.
             self.should_recheck = true;
             return self.finish_check(ctx);
         }
-        self.last_contact.on_members(status.configuration.members());
+        self.last_contact
+            .set_members(status.configuration.members());
         if status.progress.values().any(|member| !member.caught_up) {
             self.speed_up_checks(ctx);
         }
         let candidates = self.candidates(&status);
-        self.cloud.retain(|id| candidates.contains_key(&id));
+        self.instances.retain(|id| candidates.contains_key(&id));
         self.last_contact.retain(|id| candidates.contains_key(&id));
         self.query_cloud(&status, ctx);
         if self.transfer_leadership(&status, &candidates) {
             return self.finish_check(ctx);
         }
         let wanted = self.voters_wanted;
-        let plan = plan_membership(&status, &candidates, wanted, &Limits::default());
+        let plan = plan_membership(&status, &candidates, wanted, &MembershipLimits::default());
         let Some(change) = plan else {
             return self.finish_check(ctx);
         };
@@ -387,7 +399,7 @@ impl Handler<InstancesGone> for Membership {
 
     fn handle(&mut self, InstancesGone(members): InstancesGone, ctx: &mut Self::Context) {
         if !members.is_empty() {
-            self.cloud.record_gone(members);
+            self.instances.record_gone(members);
             self.check_soon(ctx);
         }
     }
@@ -446,7 +458,7 @@ impl Handler<Admit> for Membership {
             }
             let existing = stored_node(&view, &request.contact.name);
             if let Some((node, _)) = &existing
-                && let Some((id, contact)) = registered(node)
+                && let Some((id, contact)) = read_registration(node)
             {
                 if id == request.id {
                     return Ok(cluster);
@@ -454,11 +466,11 @@ impl Handler<Admit> for Membership {
                 let holder = Holder {
                     id,
                     contact,
-                    recent_contact: is_alive(&status, id, node),
-                    leads: id == status.id,
+                    has_recent_contact: has_responded_recently(&status, id, node),
+                    is_leader: id == status.id,
                 };
-                let probe = holder.needs_probe(&request);
-                let probe = probe.then(|| ask_identity(&rpc_client, &holder.contact.address));
+                let needs_probe = holder.needs_probe(&request);
+                let probe = needs_probe.then(|| ask_identity(&rpc_client, &holder.contact.address));
                 let answer = OptionFuture::from(probe).await.flatten();
                 let occupant = answer.and_then(|peer| holder.occupant(peer.id, &peer.contact));
                 holder.check_takeover(&request, occupant)?;
@@ -488,7 +500,7 @@ fn stored_node(view: &View, name: &str) -> Option<(Node, Revision)> {
 
 /// Whether a node responded recently. For a member, this uses Raft's progress. For any other node, this uses the Node's
 /// Ready condition.
-fn is_alive(status: &raft::Status, id: PeerId, node: &Node) -> bool {
+fn has_responded_recently(status: &raft::Status, id: PeerId, node: &Node) -> bool {
     let timeout = Duration::from_millis(NAME_TIMEOUT_MS);
     match status.progress.get(&id) {
         Some(progress) => progress.silent < timeout,

@@ -1,4 +1,4 @@
-//! [`WorkerDesk`] serves workers, the nodes that do not have the cluster's secret. It issues a certificate to a worker
+//! [`WorkerService`] serves workers, the nodes that do not have the cluster's secret. It issues a certificate to a worker
 //! that presents a join token, admits the worker with the identity in that certificate, and creates the service account
 //! tokens of the worker's pods.
 //!
@@ -11,54 +11,57 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
-use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, Realm, WorkerCertificate};
+use kagero_trust::{
+    Authorities, ClusterSecret, JoinTokenIssuer, Realm, TokenScope, WorkerCertificate,
+};
 use memchr::memmem;
 use tokio::sync::{Semaphore, watch};
 
-use crate::actors::protocol::registration;
+use crate::actors::protocol::registration::decode_registered_node;
 use crate::actors::protocol::roles::Role;
 use crate::actors::protocol::wire::{Answer, Contact};
 use crate::actors::protocol::workers::{CertificateRequest, IssuedCertificate, PodName};
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::network::{Network, Speaker};
+use crate::env::network::{Network, PeerRole};
 use crate::env::signer::Signer;
 use crate::env::timers;
 use crate::raft::{Configuration, PeerId};
 use crate::resource::Status;
 use crate::resource::account_token::PodTokens;
 use crate::resource::cache::pods;
-use crate::resource::rbac::{REVOKED, Revoked};
+use crate::resource::rbac::{REVOKED_KEY, Revoked};
 use crate::resource::request::names;
 use crate::store::{Revision, View};
 
-/// The time after which a worker renews its certificate, long before the certificate expires. So when the cluster's
-/// secret is rotated, all workers trust the new secret within ten minutes.
+/// The time after which a worker renews its certificate, long before the certificate expires. A renewal also delivers
+/// the current certificate authorities, so all workers trust a new cluster secret within ten minutes.
 const RENEW_AFTER_SECONDS: u64 = 600;
 /// How long an unauthenticated client may stay connected. It can only request a certificate.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a worker's [`Contact`]. The limit is needed because every node keeps a copy of each contact, and
-/// Node objects may exceed the state's quota.
+/// a Node object is written even if the state is over its quota.
 const CONTACT_BYTES_MAX: usize = 16 << 10;
 /// How often to check whether the worker on an open connection has been revoked.
 const ROLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves workers.
+/// Answers the calls of workers, and decides whether a worker is still trusted.
 #[derive(Clone)]
-pub struct WorkerDesk {
+pub struct WorkerService {
     /// Provides the cluster's secret.
     pub network: Rc<dyn Network>,
     /// Signs pods' tokens.
     pub signer: Signer,
     /// The clock against which certificates and tokens are validated.
     pub clock: Rc<dyn Clock>,
-    /// For serial numbers.
+    /// Provides random bytes, for example for the serial numbers of certificates.
     pub entropy: Entropy,
-    /// The state, which contains the list of revocations.
-    pub known: watch::Receiver<Option<ClusterView>>,
-    /// A cache of the revocations in [`Self::known`]. Thousands of connections check them every second.
-    pub revoked: RevocationCache,
+    /// This node's copy of the cluster's state, which contains the list of revoked nodes and tokens.
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
+    /// A cache of the revocations in [`Self::cluster_view`]. Thousands of connections check the revocations every
+    /// second.
+    pub revocation_cache: RevocationCache,
     /// Keeps workers' calls from overloading this node.
     pub queue: CallQueue,
 }
@@ -82,18 +85,18 @@ impl CallQueue {
     }
 }
 
-/// The list of revocations, and the revision of its last change.
+/// The revision at which the list of revocations last changed, and the decoded list.
 pub type RevocationCache = Rc<RefCell<(Revision, Rc<Revoked>)>>;
 
 fn forbidden(reason: impl Into<String>) -> Status {
     Status::new(403, "Forbidden", reason)
 }
 
-/// Rejects a worker that wants the name of a node that has the cluster's secret, even if the worker's token allows the
+/// Rejects a worker if its name belongs to a node with the cluster's secret, even if the worker's token allows the
 /// name. Otherwise the worker would get that node's pods and their tokens, and could make a voter count as dead.
 pub(super) fn check_worker_name(view: &View, name: &str) -> Result<(), Status> {
     let holder = view.get(&format!("nodes//{name}"));
-    let holder = holder.and_then(|record| registration::node(&record.value));
+    let holder = holder.and_then(|record| decode_registered_node(&record.value));
     if holder.is_some_and(|(_, _, contact)| contact.token.is_none()) {
         return Err(forbidden(format!(
             "the node {name:?} has the cluster's secret: give this one another --name, or, if that one will never come back: \
@@ -122,7 +125,7 @@ pub(super) fn check_unique_id(view: &View, name: &str, id: PeerId) -> Result<(),
     let finder = memmem::Finder::new(&text);
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
-    let mut holders = candidates.filter_map(|node| registration::node(node));
+    let mut holders = candidates.filter_map(|node| decode_registered_node(node));
     if holders.any(|(_, other_id, other)| other_id == id && other.name != name) {
         return Err(forbidden(format!("another node has the incarnation {id}")));
     }
@@ -139,7 +142,7 @@ fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
 }
 
 /// Rejects a worker that uses another worker's WireGuard key, because the other worker's pods would become unreachable.
-/// Members' keys need no check: if a worker uses a member's key, the key stays with the member.
+/// Members' keys need no check: if a worker reports a member's key, the nodes use that key only for the member.
 pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Status> {
     let Some(key) = &contact.pod_network.public_key else {
         return Ok(());
@@ -148,7 +151,7 @@ pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Sta
     let finder = memmem::Finder::new(key);
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
-    let mut holders = candidates.filter_map(|node| registration::node(node));
+    let mut holders = candidates.filter_map(|node| decode_registered_node(node));
     let has_conflict = |other: &Contact| {
         let is_same_key = other.pod_network.public_key.as_ref() == Some(key);
         is_same_key && other.token.is_some() && other.name != contact.name
@@ -166,9 +169,9 @@ pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Sta
 /// stolen token, other processes can get certificates for the same node name.
 pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
     let holder = view.get(&format!("nodes//{}", worker.node));
-    let holder = holder.and_then(|record| registration::node(&record.value));
+    let holder = holder.and_then(|record| decode_registered_node(&record.value));
     holder.is_some_and(|(_, _, contact)| {
-        // Earlier versions did not record the process.
+        // Earlier versions did not record the process id.
         contact
             .process
             .is_none_or(|process| process == worker.process)
@@ -178,14 +181,15 @@ pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
 /// Returns the keys that issue certificates for a token. During a rotation, a token that was signed with the old secret
 /// gets a certificate that is also signed with the old secret. That certificate becomes invalid when the old secret is
 /// removed, unless the node has joined and renewed its certificate by then.
-fn issuer_for_token(secret: &ClusterSecret, token: &str) -> JoinTokens {
-    let old = secret.split().get(1).map(JoinTokens::new);
-    let old = old.filter(|old| old.read(token).is_some());
-    old.unwrap_or_else(|| JoinTokens::new(secret))
+fn issuer_for_token(secret: &ClusterSecret, token: &str) -> JoinTokenIssuer {
+    // During a rotation, `split` returns the new secret and then the old one.
+    let old = secret.split().get(1).map(JoinTokenIssuer::new);
+    let old = old.filter(|issuer| issuer.verify(token).is_some());
+    old.unwrap_or_else(|| JoinTokenIssuer::new(secret))
 }
 
 /// Returns the token's permissions. Fails if the token has expired, or if it is invalid (`allowed` is `None`).
-fn check_token(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Status> {
+fn check_token(allowed: Option<TokenScope>, now: SystemTime) -> Result<TokenScope, Status> {
     let allowed = allowed.ok_or_else(|| {
         forbidden("this token is not of this cluster's secret: make a new one with `kagero token`")
     })?;
@@ -200,17 +204,19 @@ fn check_token(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Sta
     Ok(allowed)
 }
 
-impl WorkerDesk {
+impl WorkerService {
     pub(super) fn view(&self) -> Result<View, Status> {
-        let known = self.known.borrow();
-        let view = known.as_ref().map(|known| known.view.clone());
+        let cluster_view = self.cluster_view.borrow();
+        let view = cluster_view.as_ref().map(|current| current.view.clone());
         view.ok_or_else(|| Status::unavailable("this node has no state yet: ask another member"))
     }
 
     /// Returns the revocations in a state.
-    fn revoked(&self, view: &View) -> Rc<Revoked> {
-        let revision = view.get(REVOKED).map_or(0, |record| record.mod_revision);
-        let mut cache = self.revoked.borrow_mut();
+    fn revocations(&self, view: &View) -> Rc<Revoked> {
+        let revision = view
+            .get(REVOKED_KEY)
+            .map_or(0, |record| record.mod_revision);
+        let mut cache = self.revocation_cache.borrow_mut();
         if cache.0 != revision {
             *cache = (revision, Rc::new(Revoked::of(view)));
         }
@@ -219,12 +225,12 @@ impl WorkerDesk {
 
     /// The current role of a connection's remote end. A revoked worker counts as unauthenticated (`Stranger`). Until
     /// this node has the list of revocations, all workers count as unauthenticated.
-    pub fn role(&self, speaker: &Speaker) -> Role {
-        let Speaker::Worker(worker) = speaker else {
-            return speaker.into();
+    pub fn role(&self, peer_role: &PeerRole) -> Role {
+        let PeerRole::Worker(worker) = peer_role else {
+            return peer_role.into();
         };
         let is_allowed = self.view().is_ok_and(|view| {
-            let revoked = self.revoked(&view);
+            let revoked = self.revocations(&view);
             !revoked.nodes.contains(&worker.node) && !revoked.tokens.contains(&worker.token)
         });
         if is_allowed && worker.is_valid(self.clock.wall().into()) {
@@ -235,11 +241,11 @@ impl WorkerDesk {
     }
 
     /// Waits until the role of a connection's remote end changes, or an unauthenticated client has timed out.
-    pub async fn until_role_changes(&self, speaker: &Speaker, role: Role) {
+    pub async fn until_role_changes(&self, peer_role: &PeerRole, role: Role) {
         match role {
             Role::Member => std::future::pending().await,
             Role::Worker => {
-                while self.role(speaker) == role {
+                while self.role(peer_role) == role {
                     timers::sleep(ROLE_CHECK_INTERVAL).await;
                 }
             }
@@ -247,9 +253,9 @@ impl WorkerDesk {
         }
     }
 
-    /// Waits until a call from `speaker` may start. Calls from members never wait.
-    pub async fn wait_for_turn(&self, speaker: &Speaker) {
-        if *speaker != Speaker::Member {
+    /// Waits until a call from a peer with this role may start. Calls from members never wait.
+    pub async fn wait_for_turn(&self, peer_role: &PeerRole) {
+        if *peer_role != PeerRole::Member {
             self.queue.wait().await;
         }
     }
@@ -257,7 +263,7 @@ impl WorkerDesk {
     /// Gives a worker a certificate for its token.
     pub fn issue_certificate(
         &self,
-        speaker: &Speaker,
+        peer_role: &PeerRole,
         request: &CertificateRequest,
     ) -> Result<Answer, Status> {
         let secret = self.network.secret();
@@ -265,20 +271,21 @@ impl WorkerDesk {
             secret.ok_or_else(|| forbidden("this cluster has no secret, and no tokens"))?;
         let now = SystemTime::from(self.clock.wall());
         let node = &request.wish.node;
-        let cert = match speaker {
-            Speaker::Worker(cert) if cert.node == *node => Some(&**cert),
+        let cert = match peer_role {
+            PeerRole::Worker(cert) if cert.node == *node => Some(&**cert),
             _ => None,
         };
-        // A node that has joined may renew its certificate, even after its token has expired or the secret was replaced.
-        // The node must have a Node object, because otherwise no operator could see that the node exists.
-        let joined_cert =
+        // A node that has joined may renew its certificate, even after its token has expired or the secret was
+        // replaced. A node counts as joined only if it has a Node object. Without that object, no operator could see
+        // the node.
+        let renewable_cert =
             cert.filter(|cert| self.view().is_ok_and(|view| owns_node_name(&view, cert)));
-        let (tokens, allowed) = if let Some(cert) = joined_cert {
-            (JoinTokens::new(&secret), Allowed::from(cert))
+        let (issuer, allowed) = if let Some(cert) = renewable_cert {
+            (JoinTokenIssuer::new(&secret), TokenScope::from(cert))
         } else {
-            let tokens = issuer_for_token(&secret, &request.token);
-            let allowed = check_token(tokens.read(&request.token), now)?;
-            (tokens, allowed)
+            let issuer = issuer_for_token(&secret, &request.token);
+            let allowed = check_token(issuer.verify(&request.token), now)?;
+            (issuer, allowed)
         };
         let process = cert.map(|cert| cert.process.as_str());
         // Earlier versions did not send a process id.
@@ -287,7 +294,7 @@ impl WorkerDesk {
         let view = self.view()?;
         check_worker_name(&view, node)?;
         check_labels(&request.wish.labels)?;
-        let revoked = self.revoked(&view);
+        let revoked = self.revocations(&view);
         if revoked.tokens.contains(token) {
             return Err(forbidden(format!(
                 "the token {token:?} was revoked: make one with another name"
@@ -299,9 +306,10 @@ impl WorkerDesk {
             )));
         }
         let request_with_limits = (&allowed, &request.wish);
-        let key = (&*request.public_key, process);
-        let chain = tokens.certify(request_with_limits, key, now, self.entropy.bytes());
-        let members = Authorities::new(&secret, Realm::Members);
+        let key_and_process = (&*request.public_key, process);
+        let random = self.entropy.bytes();
+        let chain = issuer.certify(request_with_limits, key_and_process, now, random);
+        let authorities = Authorities::new(&secret, Realm::Members);
         tracing::info!(node, token, "made a certificate for a worker");
         Ok(Answer::Certificate(IssuedCertificate {
             chain: chain
@@ -309,7 +317,10 @@ impl WorkerDesk {
                 .into_iter()
                 .map(Into::into)
                 .collect(),
-            authorities: members.roots().map(|root| root.to_vec().into()).collect(),
+            authorities: authorities
+                .roots()
+                .map(|root| root.to_vec().into())
+                .collect(),
             renew_after_seconds: RENEW_AFTER_SECONDS,
         }))
     }
@@ -318,19 +329,19 @@ impl WorkerDesk {
     /// A worker's `pod_cidr` is copied from this member's contact. Otherwise the worker could name any address range,
     /// and the other nodes would route all packets for that range to the worker.
     pub fn trusted_contact(
-        speaker: &Speaker,
+        peer_role: &PeerRole,
         contact: Contact,
         own_contact: &Contact,
     ) -> Result<Contact, Status> {
-        match speaker {
+        match peer_role {
             // A member may forward another node's request.
-            Speaker::Member => Ok(contact),
-            Speaker::Worker(_) if contact.encode().len() > CONTACT_BYTES_MAX => {
+            PeerRole::Member => Ok(contact),
+            PeerRole::Worker(_) if contact.encode().len() > CONTACT_BYTES_MAX => {
                 Err(forbidden(format!(
                     "this node's addresses, ids and labels take more than {CONTACT_BYTES_MAX} bytes"
                 )))
             }
-            Speaker::Worker(worker) if worker.node == contact.name => Ok(Contact {
+            PeerRole::Worker(worker) if worker.node == contact.name => Ok(Contact {
                 labels: worker.labels.clone(),
                 may_vote: false,
                 token: Some(worker.token.clone()),
@@ -338,23 +349,27 @@ impl WorkerDesk {
                 pod_cidr: own_contact.pod_cidr.clone(),
                 ..contact
             }),
-            Speaker::Worker(worker) => Err(forbidden(format!(
+            PeerRole::Worker(worker) => Err(forbidden(format!(
                 "this node's certificate is for {:?}, not for {:?}",
                 worker.node, contact.name
             ))),
-            Speaker::Stranger => Err(forbidden("only nodes of this cluster can join")),
+            PeerRole::Stranger => Err(forbidden("only nodes of this cluster can join")),
         }
     }
 
     /// Creates a pod's service account tokens. A worker gets tokens only for its own pods.
-    pub fn tokens(&mut self, speaker: &Speaker, name: &PodName) -> Result<Answer, Status> {
+    pub fn issue_pod_tokens(
+        &mut self,
+        peer_role: &PeerRole,
+        name: &PodName,
+    ) -> Result<Answer, Status> {
         let view = self.view()?;
         let not_found = || Status::new(404, "NotFound", "no such pod on this node");
         let record = view.get(&format!("pods/{}/{}", name.namespace, name.name));
         let pod = record.and_then(|record| serde_json::from_slice::<Pod>(&record.value).ok());
         let pod = pod.filter(|pod| pod.metadata.uid.as_ref() == Some(&name.uid));
         let pod = pod.ok_or_else(not_found)?;
-        if let Speaker::Worker(worker) = speaker
+        if let PeerRole::Worker(worker) = peer_role
             && !(pods::node_name(&pod) == Some(&worker.node) && owns_node_name(&view, worker))
         {
             return Err(not_found());
@@ -373,24 +388,25 @@ impl WorkerDesk {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::protocol::registration;
     use crate::actors::testing::host::contact;
     use crate::actors::testing::store::write;
     use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
     use crate::resource::Verb;
     use crate::store::Store;
 
-    fn with_key(number: u16, key: u8) -> Contact {
+    fn contact_with_key(number: u16, key: u8) -> Contact {
         Contact {
             pod_network: PodNetworkInfo::new(PodNetworkMode::Auto, Some([key; 32])),
             ..contact(number)
         }
     }
 
-    /// The member n1 with the key 1, and the worker n4 with the key 4.
+    /// A state with two Nodes: the member n1 with the WireGuard key 1, and the worker n4 with the WireGuard key 4.
     fn two_nodes() -> View {
         let mut state = Store::new();
         for (number, token) in [(1_u8, None), (4, Some("spot".to_owned()))] {
-            let mut contact = with_key(number.into(), number);
+            let mut contact = contact_with_key(number.into(), number);
             contact.token = token;
             let Verb::Create(node) =
                 registration::register(None, PeerId(number.into()), &contact).verb
@@ -407,15 +423,15 @@ mod tests {
     fn a_worker_never_gets_another_workers_key() {
         let view = two_nodes();
         assert!(
-            check_unique_key(&view, &with_key(4, 4)).is_ok(),
+            check_unique_key(&view, &contact_with_key(4, 4)).is_ok(),
             "a worker may reuse its own key"
         );
-        assert!(check_unique_key(&view, &with_key(5, 5)).is_ok());
+        assert!(check_unique_key(&view, &contact_with_key(5, 5)).is_ok());
         assert!(
-            check_unique_key(&view, &with_key(5, 1)).is_ok(),
+            check_unique_key(&view, &contact_with_key(5, 1)).is_ok(),
             "a member's key is not checked"
         );
-        let refused = check_unique_key(&view, &with_key(5, 4)).unwrap_err();
+        let refused = check_unique_key(&view, &contact_with_key(5, 4)).unwrap_err();
         assert!(refused.message.contains("kubectl delete node n4"));
     }
 
@@ -445,16 +461,19 @@ mod tests {
     #[test]
     fn a_token_is_handled_with_the_keys_of_the_secret_that_signed_it() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
-        let allowed = Allowed {
+        let allowed = TokenScope {
             token: "spot".to_owned(),
             nodes: Vec::new(),
             labels: BTreeMap::new(),
             ends: None,
         };
-        let both = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
+        let both_secrets = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
         for text in [old, new] {
-            let token = JoinTokens::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
-            assert_eq!(issuer_for_token(&both, &token).sign(&allowed), token);
+            let token = JoinTokenIssuer::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
+            assert_eq!(
+                issuer_for_token(&both_secrets, &token).sign(&allowed),
+                token
+            );
         }
     }
 
@@ -468,12 +487,13 @@ mod tests {
                 started.set(started.get() + 1);
             });
         }
-        let other = tokio::task::spawn_local(async move { started.get() });
-        assert!(other.await.unwrap() < 100);
+        let other_task = tokio::task::spawn_local(async move { started.get() });
+        let calls_before_other_task = other_task.await.unwrap();
+        assert!(calls_before_other_task < 100);
     }
 
     #[test]
-    fn a_worker_never_gets_the_name_of_a_member_without_a_node() {
+    fn a_worker_never_gets_the_name_of_a_member_that_has_no_node_object() {
         let member = Contact {
             may_vote: true,
             ..contact(1)

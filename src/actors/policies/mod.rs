@@ -1,8 +1,8 @@
-//! [`PolicyKeeper`] enforces NetworkPolicies for the pods of this machine, from the node's own copy of the state.
+//! [`PolicyEnforcer`] enforces NetworkPolicies for the pods of this machine, using the node's own copy of the state.
 //!
-//! As long as the cluster has no NetworkPolicy, the task reads no pods and writes no rules. Once there is a policy, all
-//! connections of a new pod are blocked until the pod's address is in the state and the task has computed the pod's
-//! rules. The delay is some tens of milliseconds.
+//! As long as the cluster has no NetworkPolicy, the enforcer reads no pods and writes no rules. Once there is a policy,
+//! all connections of a new pod are blocked until the pod's address is in the state and the enforcer has computed the
+//! pod's rules. The delay is some tens of milliseconds.
 
 mod pod_policies;
 mod selector_budget;
@@ -16,24 +16,25 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde::de::DeserializeOwned;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
-use super::replica::{News, Objects, Replica};
-use super::services::neighbours;
+use super::replica::{Objects, Replica, StateUpdate};
+use super::services::nodes_on_same_machine;
 use crate::env::data_plane::{DataPlane, PodPolicies};
-use crate::env::workers::{LONG_BYTES_MIN, Workers};
+use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::ObjectKey;
 
-/// The task. Invariant: `sent_rules` holds the rules that the data plane last received.
-pub struct PolicyKeeper {
+/// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane last received.
+pub struct PolicyEnforcer {
     node: String,
     replica: Replica,
     data_plane: Rc<dyn DataPlane>,
-    workers: Workers,
+    workers: WorkerThreads,
     policies: Objects<NetworkPolicy>,
     nodes: Objects<Node>,
     /// The nodes on this machine, including this one.
     local_nodes: BTreeSet<String>,
     /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
+    /// `None` if the cluster had no policy at the last update.
     sent_rules: Option<PodPolicies>,
     /// Whether the data plane has received any rules yet.
     has_sent: bool,
@@ -43,8 +44,8 @@ pub struct PolicyKeeper {
 struct PolicyPeers {
     pods: Objects<Pod>,
     namespaces: Objects<Namespace>,
-    /// The pods as they were when the rules were last computed. Most updates of a pod change none of these fields, and
-    /// then the rules need not be computed again.
+    /// The pods as they were when the rules were last computed. [`Pod`] has only the fields that policies need. Most
+    /// updates of a pod change none of these fields, and then the rules need not be computed again.
     evaluated_pods: BTreeMap<ObjectKey, Arc<Pod>>,
 }
 
@@ -58,9 +59,13 @@ impl PolicyPeers {
     }
 
     /// Applies the changes of the state. Returns true if the rules may change.
-    async fn update(&mut self, news: &News) -> bool {
-        let mut has_changed = !self.namespaces.update_yielding(news).await.is_empty();
-        for key in self.pods.update_yielding(news).await {
+    async fn update(&mut self, state_update: &StateUpdate) -> bool {
+        let mut has_changed = !self
+            .namespaces
+            .update_yielding(state_update)
+            .await
+            .is_empty();
+        for key in self.pods.update_yielding(state_update).await {
             let current = self.pods.get(&key).cloned();
             let previous = match &current {
                 Some(current) => self.evaluated_pods.insert(key, current.clone()),
@@ -72,13 +77,13 @@ impl PolicyPeers {
     }
 }
 
-impl PolicyKeeper {
-    /// The keeper of one node.
+impl PolicyEnforcer {
+    /// Creates the enforcer for the node with the name `node`.
     pub fn new(
         node: String,
         replica: Replica,
         data_plane: Rc<dyn DataPlane>,
-        workers: Workers,
+        workers: WorkerThreads,
     ) -> Self {
         Self {
             local_nodes: [node.clone()].into(),
@@ -94,22 +99,26 @@ impl PolicyKeeper {
         }
     }
 
-    /// Works until the node stops.
+    /// Keeps the data plane's rules up to date until the node stops.
     pub async fn run(mut self) {
-        while let Some(news) = self.replica.next().await {
-            let mut has_changed = !self.policies.update_yielding(&news).await.is_empty();
-            if !self.nodes.update_yielding(&news).await.is_empty() {
-                let local_nodes = neighbours(&self.nodes, &self.node);
+        while let Some(state_update) = self.replica.next().await {
+            let mut has_changed = !self
+                .policies
+                .update_yielding(&state_update)
+                .await
+                .is_empty();
+            if !self.nodes.update_yielding(&state_update).await.is_empty() {
+                let local_nodes = nodes_on_same_machine(&self.nodes, &self.node);
                 has_changed |= local_nodes != self.local_nodes;
                 self.local_nodes = local_nodes;
             }
             if self.policies.iter().next().is_none() {
                 self.peers = None;
             } else if let Some(peers) = &mut self.peers {
-                has_changed |= peers.update(&news).await;
+                has_changed |= peers.update(&state_update).await;
             } else {
                 let mut peers = PolicyPeers::new();
-                peers.update(&news.as_full_update()).await;
+                peers.update(&state_update.as_full_update()).await;
                 self.peers = Some(peers);
                 has_changed = true;
             }
@@ -135,8 +144,8 @@ impl PolicyKeeper {
                     namespaces: snapshot(&peers.namespaces),
                     nodes: self.local_nodes.clone(),
                 };
-                // Do not compute this on the node's only thread, because a single policy may have thousands of
-                // selectors.
+                // A single policy may have thousands of selectors, so the node's main thread must not compute the
+                // rules. The size `LONG_BYTES_MIN` makes the job run on another thread.
                 match self
                     .workers
                     .run(LONG_BYTES_MIN, move || pod_policies(&cluster))

@@ -1,4 +1,4 @@
-//! Computes the allowed connections of each pod on one machine from all NetworkPolicies. This module does no I/O.
+//! Computes from all NetworkPolicies which connections each pod on one machine may have. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Deserialize;
 
 use super::selector_budget::{SELECTORS_MAX, SelectorBudget};
-use crate::env::data_plane::{Allowed, Peers, PodPolicies, PodPolicy, Ports, Protocol};
+use crate::env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
 use crate::resource::ObjectKey;
 use crate::resource::selector::Labels;
 
@@ -69,7 +69,7 @@ struct PodIp {
     ip: String,
 }
 
-/// A namespace.
+/// The fields of a namespace that NetworkPolicies need.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(super) struct Namespace {
@@ -81,11 +81,10 @@ impl Pod {
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let ended = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         let has_own_address = !ended && self.spec.host_network != Some(true);
-        let first = self.status.ip.as_ref();
+        let primary = self.status.ip.as_ref();
         let listed = self.status.ips.iter().flatten().map(|entry| &entry.ip);
-        let all = first
-            .into_iter()
-            .chain(listed.filter(move |entry| Some(*entry) != first));
+        let others = listed.filter(move |entry| Some(*entry) != primary);
+        let all = primary.into_iter().chain(others);
         all.filter(move |_| has_own_address)
             .filter_map(|text| text.parse().ok())
     }
@@ -122,24 +121,25 @@ const ADDRESSES_MAX: usize = 4_000_000;
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
 #[derive(Default)]
 struct AddressSets {
-    known: BTreeSet<Arc<BTreeSet<IpAddr>>>,
-    addresses: usize,
+    interned: BTreeSet<Arc<BTreeSet<IpAddr>>>,
+    address_count: usize,
 }
 
 impl AddressSets {
+    /// Returns the shared copy of `set`, or an empty set if `set` would exceed [`ADDRESSES_MAX`].
     fn intern(&mut self, set: BTreeSet<IpAddr>) -> Arc<BTreeSet<IpAddr>> {
-        if let Some(known) = self.known.get(&set) {
-            return known.clone();
+        if let Some(interned) = self.interned.get(&set) {
+            return interned.clone();
         }
-        if self.addresses + set.len() > ADDRESSES_MAX {
+        if self.address_count + set.len() > ADDRESSES_MAX {
             tracing::error!(
                 "the selectors of all NetworkPolicies find too many pods; some of them now match no pods"
             );
             return Arc::default();
         }
-        self.addresses += set.len();
+        self.address_count += set.len();
         let set = Arc::new(set);
-        self.known.insert(set.clone());
+        self.interned.insert(set.clone());
         set
     }
 }
@@ -154,7 +154,7 @@ struct Rule {
     ports: Vec<NetworkPolicyPort>,
 }
 
-enum Peer {
+enum ResolvedPeer {
     Pods(Vec<(IpAddr, Arc<Pod>)>),
     Block(Peers),
 }
@@ -179,14 +179,12 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
         let selector = spec.pod_selector.as_ref().map(Labels::of);
-        // Validation rejects invalid selectors. If one is stored anyway, it selects all pods, so all are isolated.
+        // Validation rejects invalid selectors. If one is stored anyway, it selects and isolates all pods.
         let selector = selector.and_then(Result::ok);
-        let selected = local_pods.iter().filter(|(pod, details, _)| {
-            let labels = details.metadata.labels.as_ref();
-            pod.namespace == key.namespace
-                && selector
-                    .as_ref()
-                    .is_none_or(|selector| selector.matches(labels))
+        let selected = local_pods.iter().filter(|(pod_key, pod, _)| {
+            let labels = pod.metadata.labels.as_ref();
+            let matches = |selector: &Labels| selector.matches(labels);
+            pod_key.namespace == key.namespace && selector.as_ref().is_none_or(matches)
         });
         let selected: Vec<_> = selected.collect();
         if selected.is_empty() {
@@ -204,14 +202,17 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
             for (peers, ports) in ingress.chain(egress.map(|rule| (&rule.to, &rule.ports))) {
                 let (peers, ports) = (peers.as_deref(), ports.as_deref());
                 if !budget.try_spend(namespace, peers, ports.filter(|_| is_egress)) {
-                    over_budget.extend(selected.iter().map(|pod| (namespace, pod.2, is_egress)));
+                    let addresses = selected.iter().map(|(.., address)| *address);
+                    over_budget.extend(addresses.map(|address| (namespace, address, is_egress)));
                     break;
                 }
-                let rule = cluster.rule(namespace, peers, ports, &mut sets);
-                let named = is_egress.then(|| rule.named_ports(&mut sets));
+                let rule = cluster.resolve_rule(namespace, peers, ports, &mut sets);
+                let by_name = is_egress.then(|| rule.allowed_by_port_name(&mut sets));
                 for (_, pod, address) in &selected {
                     let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
-                    let additions = rule.allowed(target).chain(named.iter().flatten().cloned());
+                    let additions = rule
+                        .allowed(target)
+                        .chain(by_name.iter().flatten().cloned());
                     let count = counts.entry((*address, is_egress)).or_default();
                     allow(isolate(&mut result, *address, is_egress), count, additions);
                 }
@@ -225,7 +226,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     let pods = local_pods
         .iter()
         .map(|(key, _, address)| (key.namespace.as_str(), *address));
-    cut_off_over_limit(&mut result, pods);
+    enforce_rule_limit(&mut result, pods);
     result
 }
 
@@ -234,7 +235,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
 const RULES_MAX: usize = 5_000;
 
 /// The number of kernel rules that one allowed connection needs.
-fn rule_count(allowed: &Allowed) -> usize {
+fn rule_count(allowed: &AllowRule) -> usize {
     let parts = match &allowed.peers {
         Peers::Block { except, .. } => except.len() + 1,
         Peers::All | Peers::Pods(_) => 1,
@@ -242,8 +243,8 @@ fn rule_count(allowed: &Allowed) -> usize {
     parts * allowed.ports.len().max(1)
 }
 
-/// Makes a pod deny connections in one direction by default. Returns the pod's set of exceptions for that direction.
-fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTreeSet<Allowed> {
+/// Makes a pod deny connections in one direction by default. Returns the pod's allowed connections in that direction.
+fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTreeSet<AllowRule> {
     let policy = result.entry(address).or_default();
     if is_egress {
         policy.egress.get_or_insert_default()
@@ -255,9 +256,9 @@ fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut B
 /// Adds to a pod's allowed connections, and counts their kernel rules in `rules`. Stops above [`RULES_MAX`], because the
 /// pod will be blocked anyway, and all combinations of one policy's peers and ports could take gigabytes.
 fn allow(
-    allowed_set: &mut BTreeSet<Allowed>,
+    allowed_set: &mut BTreeSet<AllowRule>,
     rules: &mut usize,
-    additions: impl Iterator<Item = Allowed>,
+    additions: impl Iterator<Item = AllowRule>,
 ) {
     for allowed in additions {
         if *rules > RULES_MAX {
@@ -271,10 +272,10 @@ fn allow(
 }
 
 /// Enforces [`RULES_MAX`]. If a pod's rules for one direction do not fit, all its connections in that direction are blocked.
-fn cut_off_over_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
+fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
     let mut used = BTreeMap::<&str, usize>::new();
-    // Pods with the same permissions share their rules.
-    let mut counted = BTreeSet::<(&str, bool, BTreeSet<Allowed>)>::new();
+    // Pods with the same allowed connections share their rules. An entry is (namespace, is_egress, connections).
+    let mut counted = BTreeSet::<(&str, bool, BTreeSet<AllowRule>)>::new();
     for (namespace, address) in pods {
         let Some(policy) = result.get_mut(&address) else {
             continue;
@@ -283,15 +284,15 @@ fn cut_off_over_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
             let Some(allowed_set) = allowed_set else {
                 continue;
             };
-            let chain = (namespace, is_egress, allowed_set.clone());
-            if counted.contains(&chain) {
+            let entry = (namespace, is_egress, allowed_set.clone());
+            if counted.contains(&entry) {
                 continue;
             }
             let rules: usize = allowed_set.iter().map(rule_count).sum();
             let used_rules = used.entry(namespace).or_default();
             if *used_rules + rules <= RULES_MAX {
                 *used_rules += rules;
-                counted.insert(chain);
+                counted.insert(entry);
             } else {
                 tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {RULES_MAX} rules");
                 allowed_set.clear();
@@ -301,8 +302,8 @@ fn cut_off_over_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
 }
 
 impl Cluster {
-    /// A rule of a policy in this namespace.
-    fn rule(
+    /// Finds the pods and addresses that a rule allows. `namespace` is the namespace of the rule's policy.
+    fn resolve_rule(
         &self,
         namespace: &str,
         peers: Option<&[NetworkPolicyPeer]>,
@@ -312,12 +313,12 @@ impl Cluster {
         let (mut pods, mut addresses) = (BTreeMap::new(), BTreeSet::new());
         for peer in peers.unwrap_or_default() {
             addresses.insert(match self.resolve_peer(namespace, peer) {
-                Peer::Pods(found) => {
+                ResolvedPeer::Pods(found) => {
                     let set = sets.intern(found.iter().map(|(address, _)| *address).collect());
                     pods.extend(found);
                     Peers::Pods(set)
                 }
-                Peer::Block(block) => block,
+                ResolvedPeer::Block(block) => block,
             });
         }
         if addresses.is_empty() {
@@ -331,15 +332,15 @@ impl Cluster {
     }
 
     /// The pods or addresses that a peer of a policy selects.
-    fn resolve_peer(&self, namespace: &str, peer: &NetworkPolicyPeer) -> Peer {
+    fn resolve_peer(&self, namespace: &str, peer: &NetworkPolicyPeer) -> ResolvedPeer {
         if let Some(block) = &peer.ip_block {
             let except = block.except.iter().flatten();
-            return Peer::Block(match block.cidr.parse() {
+            return ResolvedPeer::Block(match block.cidr.parse() {
                 Ok(range) => Peers::Block {
                     range,
                     except: except.filter_map(|part| part.parse().ok()).collect(),
                 },
-                // An invalid peer allows no connections, which fails closed.
+                // Fail closed: an invalid peer allows no connections.
                 Err(_) => Peers::Pods(Arc::default()),
             });
         }
@@ -366,7 +367,7 @@ impl Cluster {
             namespaces.contains(key.namespace.as_str()) && pods.as_ref().is_none_or(is_selected)
         };
         let found = self.pods.iter().filter(matches);
-        Peer::Pods(
+        ResolvedPeer::Pods(
             found
                 .flat_map(|(_, pod)| pod.addresses().map(|address| (address, pod.clone())))
                 .collect(),
@@ -376,47 +377,49 @@ impl Cluster {
 
 impl Rule {
     /// The allowed peers with their ports. A named port is looked up in `target`, and is skipped if it is not found there.
-    fn allowed(&self, target: Option<&Pod>) -> impl Iterator<Item = Allowed> {
+    fn allowed(&self, target: Option<&Pod>) -> impl Iterator<Item = AllowRule> {
         let numbers: BTreeSet<_> = self
             .ports
             .iter()
-            .filter_map(|port| ports(port, target))
+            .filter_map(|port| port_range(port, target))
             .collect();
         let has_ports = self.ports.is_empty() || !numbers.is_empty();
         let peers_list = self.addresses.iter().filter(move |_| has_ports);
-        peers_list.map(move |peers| Allowed {
+        peers_list.map(move |peers| AllowRule {
             peers: peers.clone(),
             ports: numbers.clone(),
         })
     }
 
-    /// The named ports to which a pod may connect. Each peer pod may map the same port name to a different number.
-    fn named_ports(&self, sets: &mut AddressSets) -> Vec<Allowed> {
-        let mut addresses_by_port: BTreeMap<Ports, BTreeSet<IpAddr>> = BTreeMap::new();
+    /// The connections that an egress rule allows to named ports. The number of a named port may differ between pods.
+    fn allowed_by_port_name(&self, sets: &mut AddressSets) -> Vec<AllowRule> {
+        let mut addresses_by_port: BTreeMap<PortRange, BTreeSet<IpAddr>> = BTreeMap::new();
         let names = self
             .ports
             .iter()
             .filter(|port| matches!(port.port, Some(IntOrString::String(_))));
         for port in names {
             for (address, pod) in &self.pods {
-                if let Some(ports) = ports(port, Some(pod)) {
+                if let Some(ports) = port_range(port, Some(pod)) {
                     addresses_by_port.entry(ports).or_default().insert(*address);
                 }
             }
         }
-        let all = addresses_by_port.into_iter().map(|(ports, pods)| Allowed {
-            peers: Peers::Pods(sets.intern(pods)),
-            ports: [ports].into(),
-        });
+        let all = addresses_by_port
+            .into_iter()
+            .map(|(ports, pods)| AllowRule {
+                peers: Peers::Pods(sets.intern(pods)),
+                ports: [ports].into(),
+            });
         all.collect()
     }
 }
 
 /// Converts a policy's port to a range of port numbers. A named port is looked up in `pod`. Returns `None` if there is
 /// no `pod`, or if the pod has no port with that name.
-fn ports(port: &NetworkPolicyPort, pod: Option<&Pod>) -> Option<Ports> {
-    let name = port.protocol.as_deref().unwrap_or("TCP");
-    let protocol = match name {
+fn port_range(port: &NetworkPolicyPort, pod: Option<&Pod>) -> Option<PortRange> {
+    let protocol_name = port.protocol.as_deref().unwrap_or("TCP");
+    let protocol = match protocol_name {
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,
         _ => Protocol::Tcp,
@@ -428,12 +431,12 @@ fn ports(port: &NetworkPolicyPort, pod: Option<&Pod>) -> Option<Ports> {
             let first = number(*first)?;
             (first, port.end_port.and_then(number).unwrap_or(first))
         }
-        Some(IntOrString::String(text)) => {
-            let number = pod?.port(text, name)?;
+        Some(IntOrString::String(port_name)) => {
+            let number = pod?.port(port_name, protocol_name)?;
             (number, number)
         }
     };
-    Some(Ports {
+    Some(PortRange {
         protocol,
         first,
         last,
@@ -446,11 +449,11 @@ mod tests {
 
     use super::*;
 
-    fn pod(namespace: &str, name: &str, last: u8, port: u16) -> (ObjectKey, Arc<Pod>) {
+    fn pod(namespace: &str, name: &str, octet: u8, port: u16) -> (ObjectKey, Arc<Pod>) {
         let pod = json!({
             "metadata": {"labels": {"app": name}},
             "spec": {"nodeName": "n1", "containers": [{"ports": [{"name": "http", "containerPort": port}]}]},
-            "status": {"podIP": format!("10.42.1.{last}"), "phase": "Running"},
+            "status": {"podIP": format!("10.42.1.{octet}"), "phase": "Running"},
         });
         let pod = serde_json::from_value(pod).unwrap();
         (ObjectKey::new(namespace, name), Arc::new(pod))
@@ -463,11 +466,9 @@ mod tests {
             ..NetworkPolicy::default()
         };
         let namespace = |name: &str| {
-            let labels = json!({"metadata": {"labels": {"team": name}}});
-            (
-                ObjectKey::new("", name),
-                Arc::new(serde_json::from_value(labels).unwrap()),
-            )
+            let json = json!({"metadata": {"labels": {"team": name}}});
+            let namespace = serde_json::from_value(json).unwrap();
+            (ObjectKey::new("", name), Arc::new(namespace))
         };
         pod_policies(&Cluster {
             policies: vec![(ObjectKey::new("a", "p"), Arc::new(policy))],
@@ -491,6 +492,7 @@ mod tests {
             let result = policies_of(spec);
             [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
         };
+        // 70 blocks times 70 ports are 4,900 rules, just below `RULES_MAX`. No policy selects the third pod.
         assert_eq!(allowed(70), [Some(70), Some(70), None]);
         assert_eq!(allowed(71), [Some(0), Some(0), None]);
     }
@@ -509,7 +511,7 @@ mod tests {
 
     #[test]
     fn no_more_rules_are_built_for_a_pod_that_will_be_cut_off() {
-        let to_port = |port: u16| Allowed {
+        let to_port = |port: u16| AllowRule {
             peers: Peers::All,
             ports: tcp([(port, port)]),
         };
@@ -520,18 +522,18 @@ mod tests {
         assert_eq!(all.len(), RULES_MAX + 1);
     }
 
-    fn address(last: u8) -> IpAddr {
-        IpAddr::from([10, 42, 1, last])
+    fn address(last_octet: u8) -> IpAddr {
+        IpAddr::from([10, 42, 1, last_octet])
     }
 
-    fn pods<const N: usize>(last: [u8; N]) -> Peers {
-        Peers::Pods(Arc::new(last.map(address).into()))
+    fn pods<const N: usize>(last_octets: [u8; N]) -> Peers {
+        Peers::Pods(Arc::new(last_octets.map(address).into()))
     }
 
-    fn tcp<const N: usize>(ranges: [(u16, u16); N]) -> BTreeSet<Ports> {
+    fn tcp<const N: usize>(ranges: [(u16, u16); N]) -> BTreeSet<PortRange> {
         let protocol = Protocol::Tcp;
         ranges
-            .map(|(first, last)| Ports {
+            .map(|(first, last)| PortRange {
                 protocol,
                 first,
                 last,
@@ -541,20 +543,20 @@ mod tests {
 
     #[test]
     fn a_selected_pod_allows_only_what_the_rules_allow() {
-        let closed = policies_of(
+        let policies = policies_of(
             json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"]}),
         );
         let db = PodPolicy {
             ingress: Some(BTreeSet::new()),
             egress: None,
         };
-        assert_eq!(closed[&address(2)], db);
+        assert_eq!(policies[&address(2)], db);
         assert_eq!(
-            closed[&address(3)],
+            policies[&address(3)],
             PodPolicy::default(),
             "a pod that is not selected has an unrestricted entry"
         );
-        assert_eq!(closed.len(), 3);
+        assert_eq!(policies.len(), 3);
     }
 
     #[test]
@@ -576,7 +578,7 @@ mod tests {
             ),
             (json!([{"namespaceSelector": team}]), pods([4])),
         ] {
-            let allowed = Allowed {
+            let allowed = AllowRule {
                 peers,
                 ports: ports.clone(),
             };
@@ -590,7 +592,7 @@ mod tests {
             {"to": [{"podSelector": {"matchLabels": {"app": "web"}}, "namespaceSelector": {}}], "ports": [{"port": "http"}]},
         ]});
         let egress = policies_of(spec)[&address(2)].egress.clone().unwrap();
-        let to = |last, port| Allowed {
+        let to = |last, port| AllowRule {
             peers: pods([last]),
             ports: tcp([(port, port)]),
         };

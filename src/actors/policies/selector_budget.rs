@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 /// with all pods of the cluster. During that time, the new pods of all namespaces wait for their rules.
 pub(super) const SELECTORS_MAX: usize = 1_000;
 
-/// A large selector counts once more for each this many labels and expressions.
+/// A large selector counts as several. Each group of this many labels and expressions adds one to its cost.
 const REQUIREMENTS_PER_SELECTOR: usize = 8;
 
 /// The number of selectors that were evaluated so far, by namespace.
@@ -18,7 +18,7 @@ pub(super) struct SelectorBudget<'a>(BTreeMap<&'a str, usize>);
 
 impl<'a> SelectorBudget<'a> {
     /// Counts a rule's selectors. Returns false, and counts nothing, if they exceed the namespace's limit. A named port
-    /// of an egress rule counts as a selector, because it is looked up in all peers.
+    /// of an egress rule counts as a selector, because the name is looked up in every pod that the rule selects.
     pub(super) fn try_spend(
         &mut self,
         namespace: &'a str,
@@ -28,8 +28,8 @@ impl<'a> SelectorBudget<'a> {
         let peers = peers.unwrap_or_default().iter();
         let selectors = peers.filter(|peer| peer.ip_block.is_none());
         let ports = egress_ports.unwrap_or_default().iter();
-        let names = ports.filter(|port| matches!(port.port, Some(IntOrString::String(_))));
-        let needed = selectors.map(cost).sum::<usize>() + names.count();
+        let named_ports = ports.filter(|port| matches!(port.port, Some(IntOrString::String(_))));
+        let needed = selectors.map(cost).sum::<usize>() + named_ports.count();
         let spent = self.0.entry(namespace).or_default();
         let fits = *spent + needed <= SELECTORS_MAX;
         if fits {
@@ -39,7 +39,7 @@ impl<'a> SelectorBudget<'a> {
     }
 }
 
-/// How many selectors a peer counts as.
+/// The cost of a rule's peer, as a number of selectors.
 fn cost(peer: &NetworkPolicyPeer) -> usize {
     let selectors = peer.pod_selector.iter().chain(&peer.namespace_selector);
     let requirements = selectors.map(|selector| {

@@ -1,5 +1,5 @@
-//! [`RpcClient`] sends requests to other nodes: one connection per address, many calls on it at once, and a deadline
-//! for each call.
+//! [`RpcClient`] sends requests to other nodes. It keeps one connection per address. Many calls share the connection,
+//! and each call has a deadline.
 //!
 //! The error says whether a call was certainly not sent (safe to retry on another node) or may have been executed.
 //!
@@ -20,14 +20,14 @@ use tokio::time::{Instant, timeout_at};
 use super::dial::{Connection, dial_any};
 use super::wire::{Answer, Call, FromDialler, FromListener};
 use crate::env::frames::{Inbox, Outbox, SendError};
-use crate::env::network::{Network, Speaker};
+use crate::env::network::{Network, PeerRole};
 use crate::resource::Status;
 
 /// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
 const CALLS_WAITING_MAX: usize = 4_096;
 /// Calls whose callers have given up are removed only once at least this many calls are in flight.
 const CLEANUP_CALLS_MIN: usize = 64;
-/// While the secret is replaced, no call is sent on a connection that is older than this.
+/// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
 pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Send a request to the node at an address.
@@ -82,9 +82,10 @@ struct QueuedCall {
 
 /// The connection to one address, open or being opened.
 struct Channel {
+    /// `None` until the connection is open.
     outbox: Option<Outbox<FromDialler>>,
-    /// The identity of the remote node, once the connection is open.
-    speaker: Speaker,
+    /// The role of the remote node, once the connection is open.
+    peer_role: PeerRole,
     /// Calls made while connecting.
     queued: Vec<QueuedCall>,
     /// Calls that were sent and have no answer yet, by id.
@@ -95,15 +96,15 @@ struct Channel {
     /// address.
     attempt: u64,
     /// The secrets that this node had when it began to connect.
-    secrets: Secrets,
+    secrets: SecretFingerprints,
     /// When `secrets` was last compared with this node's current secrets.
     compared_at: Instant,
 }
 
 /// The fingerprints of a node's secrets. A worker has none, and there are two during a rotation.
-type Secrets = Vec<String>;
+type SecretFingerprints = Vec<String>;
 
-fn secrets(network: &dyn Network) -> Secrets {
+fn secret_fingerprints(network: &dyn Network) -> SecretFingerprints {
     let all = network.secret().map(|secret| secret.split());
     all.iter()
         .flatten()
@@ -112,12 +113,12 @@ fn secrets(network: &dyn Network) -> Secrets {
 }
 
 impl Channel {
-    fn new(attempt: u64, secrets: Secrets) -> Self {
+    fn new(attempt: u64, secrets: SecretFingerprints) -> Self {
         Self {
             secrets,
             compared_at: Instant::now(),
             outbox: None,
-            speaker: Speaker::Stranger,
+            peer_role: PeerRole::Stranger,
             queued: Vec::new(),
             in_flight: BTreeMap::new(),
             cleanup_threshold: CLEANUP_CALLS_MIN,
@@ -126,7 +127,7 @@ impl Channel {
     }
 
     /// Whether the connection may depend on a secret that will soon be removed. Checks at most once per second.
-    fn is_outdated(&mut self, own_secrets: impl FnOnce() -> Secrets) -> bool {
+    fn is_outdated(&mut self, own_secrets: impl FnOnce() -> SecretFingerprints) -> bool {
         if self.compared_at.elapsed() < RECONNECT_INTERVAL {
             return false;
         }
@@ -152,18 +153,18 @@ impl Channel {
 /// The client actor. Invariants:
 ///
 /// - Each entry of `channels` has a connection or is connecting.
-/// - `attempts` only grows, and all channels take their numbers from it. So a late message for a removed channel is
+/// - `last_attempt` only grows, and all channels take their numbers from it. So a late message for a removed channel is
 ///   never mistaken for a message for a later channel.
 pub struct RpcClient {
     network: Rc<dyn Network>,
     channels: BTreeMap<String, Channel>,
-    /// Outdated channels that accept no new calls but still have open ones, by their attempt number.
+    /// Outdated channels that accept no new calls but still have unanswered calls, by their attempt number.
     retired: BTreeMap<u64, Channel>,
-    next_id: u64,
-    attempts: u64,
+    last_call_id: u64,
+    last_attempt: u64,
 }
 
-/// An answer came.
+/// The answer to a call has arrived.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Answered {
@@ -189,8 +190,8 @@ impl RpcClient {
             network,
             channels: BTreeMap::new(),
             retired: BTreeMap::new(),
-            next_id: 0,
-            attempts: 0,
+            last_call_id: 0,
+            last_attempt: 0,
         }
     }
 
@@ -221,7 +222,7 @@ impl RpcClient {
         if queued.reply.is_closed() || queued.deadline <= Instant::now() {
             return;
         }
-        if !queued.call.may_be_sent_to(&channel.speaker) {
+        if !queued.call.may_be_sent_to(&channel.peer_role) {
             let cause = "this call is for members only, but that node has no cluster secret";
             let refused = Err(RpcError::NotSent(cause.to_owned()));
             drop(queued.reply.send(refused));
@@ -242,10 +243,10 @@ impl RpcClient {
         &mut self,
         address: String,
         attempt: u64,
-        result: Result<(Connection, Speaker), String>,
+        result: Result<(Connection, PeerRole), String>,
         ctx: &mut Context<Self>,
     ) {
-        let first_id = self.next_id + 1;
+        let first_id = self.last_call_id + 1;
         let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
@@ -258,18 +259,19 @@ impl RpcClient {
                     let _ = queued.reply.send(Err(RpcError::NotSent(reason.clone())));
                 }
             }
-            Ok(((outbox, inbox), speaker)) => {
-                (channel.outbox, channel.speaker) = (Some(outbox), speaker);
+            Ok(((outbox, inbox), peer_role)) => {
+                (channel.outbox, channel.peer_role) = (Some(outbox), peer_role);
                 let count = queued.len() as u64;
                 for (id, queued) in (first_id..).zip(queued) {
                     Self::send_or_queue(channel, id, queued);
                 }
-                self.next_id += count;
-                ctx.spawn(listen(inbox, address, attempt, ctx.address()).into_actor(self));
+                self.last_call_id += count;
+                ctx.spawn(forward_answers(inbox, address, attempt, ctx.address()).into_actor(self));
             }
         }
     }
 
+    /// The current or retired channel of this connection attempt.
     fn channel(&mut self, address: &str, attempt: u64) -> Option<&mut Channel> {
         let current = self.channels.get_mut(address);
         let current = current.filter(|channel| channel.attempt == attempt);
@@ -282,7 +284,7 @@ impl RpcClient {
             .channels
             .get_mut(address)
             .filter(|channel| channel.outbox.is_some());
-        if open.is_some_and(|channel| channel.is_outdated(|| secrets(&*self.network))) {
+        if open.is_some_and(|channel| channel.is_outdated(|| secret_fingerprints(&*self.network))) {
             let channel = self.channels.remove(address);
             self.retired
                 .extend(channel.map(|channel| (channel.attempt, channel)));
@@ -312,21 +314,22 @@ impl Handler<RpcRequest> for RpcClient {
         self.retire_if_outdated(&address);
         let is_new = !self.channels.contains_key(&address);
         if is_new {
-            self.attempts += 1;
-            self.connect(&address, self.attempts, ctx);
+            self.last_attempt += 1;
+            self.connect(&address, self.last_attempt, ctx);
         }
-        let attempt = self.attempts;
+        let attempt = self.last_attempt;
         let channel = self.channels.entry(address.clone());
-        let channel = channel.or_insert_with(|| Channel::new(attempt, secrets(&*self.network)));
+        let channel =
+            channel.or_insert_with(|| Channel::new(attempt, secret_fingerprints(&*self.network)));
         channel.remove_abandoned_calls();
         if channel.in_flight.len() + channel.queued.len() >= CALLS_WAITING_MAX {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
             return Box::pin(async { Err(RpcError::NotSent(reason)) });
         }
-        self.next_id += 1;
+        self.last_call_id += 1;
         Self::send_or_queue(
             channel,
-            self.next_id,
+            self.last_call_id,
             QueuedCall {
                 call,
                 reply,
@@ -343,8 +346,8 @@ impl Handler<RpcRequest> for RpcClient {
     }
 }
 
-/// Delivers answers until the connection ends.
-async fn listen(
+/// Passes each answer to the client actor, until the connection ends.
+async fn forward_answers(
     mut inbox: Inbox<FromListener>,
     address: String,
     attempt: u64,
@@ -391,12 +394,12 @@ impl Handler<Answered> for RpcClient {
         if let Some(reply) = channel.in_flight.remove(&id) {
             let answer = answer.map_err(RpcError::Refused);
             let trusted = answer.and_then(|answer| {
-                let trusted = answer.trusted_part(&channel.speaker);
+                let trusted = answer.trusted_part(&channel.peer_role);
                 trusted.ok_or_else(|| RpcError::Lost(format!("{address} sent an untrusted answer")))
             });
             // The caller's deadline may have passed.
             let _ = reply.send(trusted);
-        } else if channel.speaker != Speaker::Member {
+        } else if channel.peer_role != PeerRole::Member {
             // Disconnect. Otherwise a worker could send unrequested answers, and keep this thread busy decoding them.
             let reason = "the node sent an answer that matches no call".to_owned();
             ctx.notify(Disconnected {
@@ -449,8 +452,8 @@ mod tests {
             (&["new", "old"], &["new"], true),
             (&["old"], &["new"], true),
         ];
-        for (opened, now, expected) in cases {
-            let mut channel = Channel::new(1, secrets(opened));
+        for (at_connect, now, should_be_outdated) in cases {
+            let mut channel = Channel::new(1, secrets(at_connect));
             assert!(
                 !channel.is_outdated(|| secrets(now)),
                 "a new connection is never outdated"
@@ -458,8 +461,8 @@ mod tests {
             tokio::time::advance(RECONNECT_INTERVAL).await;
             assert_eq!(
                 channel.is_outdated(|| secrets(now)),
-                expected,
-                "{opened:?} {now:?}"
+                should_be_outdated,
+                "secrets when connecting: {at_connect:?}, secrets now: {now:?}"
             );
         }
     }

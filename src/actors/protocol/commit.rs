@@ -6,13 +6,15 @@ use crate::raft::{Rejected, Term};
 use crate::resource::Status;
 use crate::store::{ProposalId, Revision, Transaction};
 
-/// The maximum number of Events in the state. New Events beyond this number are rejected. `control::EventTtl` keeps
-/// 10,000 Events and removes thousands per second, so only a client that writes Events even faster has to wait.
+/// The maximum number of Events in the state. New Events beyond this number are rejected. `control::EventTtl` deletes
+/// the Events above 10,000 at a rate of thousands per second. So only a client that creates Events even faster reaches
+/// this limit.
 pub(crate) const EVENTS_MAX: usize = 20_000;
 /// Seconds after which a client may try a refused Event again.
 const EVENTS_RETRY_AFTER_SECONDS: u32 = 5;
 
-/// Transactions that a node has planned, for the leader to commit.
+/// Transactions that a node has planned (computed from API requests and its copy of the state). The leader commits
+/// them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Commit {
     /// The leader proposes the transactions only if this is its current term.
@@ -44,7 +46,7 @@ pub enum ProposeError {
     /// The proposal exceeds a quota or a memory limit, so it was not executed.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// This node holds no replica.
+    /// This node has no replica of the state, because it is not a member of a cluster.
     #[error("this node is not a member of a cluster")]
     NotMember,
 }

@@ -9,13 +9,13 @@ use tokio::time::timeout;
 
 use super::wire::{FromDialler, FromListener};
 use crate::env::frames::{self, Budget, ConnectionError, Inbox, Outbox, read_hello, write_hello};
-use crate::env::network::{BoxStream, Network, Speaker};
+use crate::env::network::{BoxStream, Network, PeerRole};
 use crate::raft::PeerId;
 
 /// The timeout for connecting to a node. Within one continent, connecting takes about 50 ms.
 const DIAL_TIMEOUT_MS: u64 = 1_000;
-/// The maximum number of values to decode from one message of a worker. A worker with 1,000 pods, each with three
-/// containers, sends about 25,000 values.
+/// The maximum number of values (numbers, strings, lists and so on) to decode from one message of a worker. A worker
+/// with 1,000 pods, each with three containers, sends about 25,000 values.
 const WORKER_VALUES_MAX: usize = 1 << 16;
 
 /// The first message on a connection.
@@ -62,8 +62,8 @@ pub(crate) async fn dial(
     from: Option<PeerIntroduction>,
 ) -> Result<Connection, DialError> {
     match dial_any(network, address, from).await? {
-        (connection, Speaker::Member) => Ok(connection),
-        _ => Err(dial_error("the node there has no cluster secret")),
+        (connection, PeerRole::Member) => Ok(connection),
+        _ => Err(io_error("the node there has no cluster secret")),
     }
 }
 
@@ -77,30 +77,30 @@ pub(crate) async fn dial_node(
     address: &str,
     node: &str,
     token: Option<&str>,
-) -> Result<(Connection, Speaker), DialError> {
-    let (connection, speaker) = dial_any(network, address, None).await?;
-    match &speaker {
-        Speaker::Member if token.is_none() => Ok((connection, speaker)),
-        Speaker::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
-            Ok((connection, speaker))
+) -> Result<(Connection, PeerRole), DialError> {
+    let (connection, peer_role) = dial_any(network, address, None).await?;
+    match &peer_role {
+        PeerRole::Member if token.is_none() => Ok((connection, peer_role)),
+        PeerRole::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
+            Ok((connection, peer_role))
         }
-        Speaker::Stranger => Err(dial_error("no node of this cluster answers there")),
+        PeerRole::Stranger => Err(io_error("no node of this cluster answers there")),
         _ => Err(DialError::OtherNode),
     }
 }
 
-fn dial_error(reason: &str) -> DialError {
+fn io_error(reason: &str) -> DialError {
     ConnectionError::Io(reason.to_owned()).into()
 }
 
-/// Like [`dial`], to any node. Also returns which node answered.
+/// Like [`dial`], but the remote node need not be a member. Also returns the role of the remote node.
 pub(crate) async fn dial_any(
     network: &dyn Network,
     address: &str,
     from: Option<PeerIntroduction>,
-) -> Result<(Connection, Speaker), DialError> {
+) -> Result<(Connection, PeerRole), DialError> {
     let connecting = async {
-        let (mut stream, speaker) = network
+        let (mut stream, peer_role) = network
             .connect_to_any(address)
             .await
             .map_err(ConnectionError::from)?;
@@ -113,10 +113,10 @@ pub(crate) async fn dial_any(
         )
         .await?;
         let (outbox, mut inbox): Connection = frames::open(stream);
-        if speaker != Speaker::Member {
+        if peer_role != PeerRole::Member {
             inbox.limit_values(WORKER_VALUES_MAX);
         }
-        Ok::<_, ConnectionError>(((outbox, inbox), speaker))
+        Ok::<_, ConnectionError>(((outbox, inbox), peer_role))
     };
     let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
     Ok(connected.map_err(|_| DialError::TimedOut)??)
@@ -128,11 +128,11 @@ pub struct AcceptedConnection {
     pub outbox: Outbox<FromListener>,
     /// Receives from the dialling node.
     pub inbox: Inbox<FromDialler>,
-    /// The Raft peer that dialled; `None` if the connection is for something else.
+    /// The Raft peer that dialled; `None` if the connection does not carry Raft messages.
     pub from: Option<PeerIntroduction>,
 }
 
-/// The listening side: reads the dialler's hello, and checks that it uses this protocol.
+/// Sets up an incoming connection: reads the dialling node's hello, and checks its protocol version.
 pub async fn greet(stream: BoxStream) -> Result<AcceptedConnection, ConnectionError> {
     greet_with_budget(stream, &Budget::default()).await
 }
@@ -144,7 +144,7 @@ pub async fn greet_with_budget(
 ) -> Result<AcceptedConnection, ConnectionError> {
     let hello: Hello = read_hello(&mut stream).await?;
     if hello.protocol != PROTOCOL_VERSION {
-        return Err(ConnectionError::Foreign);
+        return Err(ConnectionError::WrongProtocol);
     }
     let (outbox, inbox) = frames::open_with_budget(stream, budget);
     Ok(AcceptedConnection {

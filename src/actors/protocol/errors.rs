@@ -5,12 +5,12 @@ use std::time::Duration;
 use crate::resource::Status;
 use crate::store::{Compacted, Revision};
 
-/// Reason of an error between nodes: the node that was asked does not lead, and did nothing.
+/// A `Status` reason that only nodes exchange: the node that was asked is not the leader, and did nothing.
 const NOT_LEADER: &str = "NotLeader";
-/// Reason of an error between nodes: a later process has taken over the node's name.
+/// A `Status` reason that only nodes exchange: a later process has taken over the node's name.
 const SUPERSEDED: &str = "Superseded";
 
-/// The node that was asked does not lead; ask another one.
+/// The node that was asked is not the leader. The caller should ask another node.
 pub(crate) fn not_leader() -> Status {
     Status::new(503, NOT_LEADER, "this node does not lead the cluster")
 }
@@ -37,7 +37,7 @@ pub(crate) fn no_leader() -> Status {
 
 /// A unique pod (one that must never run on two machines at once) cannot be deleted yet, because its node may still run
 /// the pod for the time `remaining`. Only the leader uses this error.
-pub(crate) fn too_early(node: &str, remaining: Duration) -> Status {
+pub(crate) fn too_early_to_delete(node: &str, remaining: Duration) -> Status {
     let seconds = u32::try_from(remaining.as_secs()).unwrap_or(u32::MAX);
     let message = format!("{node} may still run this pod, of which there must be only one");
     Status::too_many_requests(message, seconds.saturating_add(1))
@@ -75,7 +75,7 @@ pub(crate) fn too_large_resource_version(revision: Revision) -> Status {
     ))
 }
 
-/// The watch history no longer reaches back to this revision.
+/// The watch history no longer reaches back to the revision `after`.
 pub(crate) fn expired(after: Revision, compacted: Compacted) -> Status {
     Status::expired(format!(
         "too old resource version: {after} ({})",

@@ -5,7 +5,7 @@ use kagero_images::Digest;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of bytes of a blob in one answer.
-pub const PIECE_BYTES: u64 = 256 << 10;
+pub const BLOB_CHUNK_BYTES: u64 = 256 << 10;
 
 /// A request to a node that has the cluster's secret. For all requests except `Read`, that node must also have a replica
 /// of the cluster's state.
@@ -13,7 +13,7 @@ pub const PIECE_BYTES: u64 = 256 << 10;
 pub enum ImageCall {
     /// Stores which image a name such as `app:1` refers to.
     Name(PushedImage),
-    /// Returns the manifest that a name such as `app:1` points at.
+    /// Returns the digest of the manifest that a name such as `app:1` refers to.
     Resolve(String),
     /// Returns the nodes that may have this blob.
     Locate(Digest),

@@ -22,10 +22,10 @@ use crate::store::{Event, Revision, View};
 pub struct Submit(pub Vec<Request>);
 
 /// Returns the webhook calls that are needed before this write can be planned, and a view in which to look up the
-/// webhooks' servers. If this message returns an error, the write has failed with that error.
+/// webhooks' servers. An error in the answer is also the result of the write.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<(Vec<Question>, View), Status>")]
-pub struct Consult(pub Arc<Request>, pub Consistency);
+pub struct GetWebhookCalls(pub Arc<Request>, pub Consistency);
 
 /// The maximum number of requests in one [`Submit`]. The caller must split longer lists.
 pub const SUBMIT_REQUESTS_MAX: usize = 1_024;
@@ -33,7 +33,7 @@ pub const SUBMIT_REQUESTS_MAX: usize = 1_024;
 /// Get a view of the state to read from.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<View, Status>")]
-pub struct Read(pub Consistency);
+pub struct GetView(pub Consistency);
 
 /// How fresh a view must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ pub enum Consistency {
     AtLeast(Revision),
 }
 
-/// Subscribe to the changes, after a revision, of every key that starts with `prefix`.
+/// Subscribe to the changes of all keys that start with `prefix`.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<Subscription, Status>")]
 pub struct Watch {
@@ -108,7 +108,7 @@ pub struct LogOptions {
     pub limit_bytes: Option<u64>,
 }
 
-/// Pieces of a log. The stream ends with the log; if there was an error, it comes last.
+/// The chunks of a log. The stream ends when the log ends. An error is always the last item.
 pub type LogStream = mpsc::Receiver<Result<Bytes, Status>>;
 
 /// Describe the cluster (`kagero status`, metrics). Followers ask the leader.
@@ -133,11 +133,11 @@ pub struct ClusterStatus {
     pub term: u64,
     /// Name of the leading node.
     pub leader: String,
-    /// Voters wanted (`--voters`).
+    /// The desired number of voters (`--voters`).
     pub voters_wanted: usize,
     /// Store revision on the leader.
     pub revision: u64,
-    /// Keys in the leader's store.
+    /// The number of keys in the leader's store.
     pub keys: u64,
     /// The newest recovery from a lost majority, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,7 +163,7 @@ pub struct StateQuotaStatus {
     pub used_bytes: u64,
     /// Memory that the state may take, in bytes.
     pub quota_bytes: u64,
-    /// The member with the smallest quota, which applies to all.
+    /// The name of the member with the smallest quota. That quota applies to the whole cluster.
     pub smallest: String,
 }
 
@@ -191,7 +191,7 @@ pub struct SnapshotStatus {
     pub problem: String,
 }
 
-/// Recover from the loss of a majority, coordinated by this node. Without `confirm`, only return the plan.
+/// Recover from the loss of a majority. This node coordinates the recovery. Without `confirm`, only return the plan.
 #[derive(Message, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[rtype(result = "Result<Recovery, Status>")]
@@ -202,7 +202,8 @@ pub struct Recover {
     /// The token of the plan that the operator agreed to.
     #[serde(default)]
     pub confirm: Option<String>,
-    /// Set if the recovery is automatic, without an operator. That needs stronger evidence (`recovery/automatic.rs`).
+    /// Set if the recovery is automatic, without an operator. An automatic recovery needs stronger evidence that the
+    /// members are dead (`recovery/automatic.rs`).
     #[serde(skip)]
     pub unattended: bool,
 }
@@ -215,7 +216,7 @@ pub struct Recovery {
     pub record: RecoveryRecord,
     /// The value of [`Recover::confirm`] that confirms this plan.
     pub confirm: String,
-    /// The new epoch's first revision, once it is done.
+    /// The new epoch's first revision; `None` until the recovery is done.
     pub revision: Option<u64>,
 }
 
@@ -229,11 +230,11 @@ pub struct RecoveryRecord {
     /// The epoch that ended.
     #[serde(alias = "fromGeneration")]
     pub from_epoch: u64,
-    /// When it was confirmed, RFC 3339; "" for a plan.
+    /// When the recovery was confirmed, RFC 3339; "" for a plan.
     pub time: String,
-    /// The node that coordinated it.
+    /// The node that coordinated the recovery.
     pub coordinator: String,
-    /// The node whose log was chosen.
+    /// The node whose log the new epoch starts with.
     pub winner: String,
     /// That log's last term.
     pub last_term: u64,
@@ -264,7 +265,7 @@ pub struct RestoreRecord {
     pub snapshot_time: String,
     /// How old the snapshot was.
     pub age_seconds: u64,
-    /// The snapshot's epoch.
+    /// The epoch in which the snapshot was taken.
     #[serde(alias = "fromGeneration")]
     pub from_epoch: u64,
     /// The term of the last log entry in the snapshot.
@@ -273,7 +274,7 @@ pub struct RestoreRecord {
     pub last_index: u64,
     /// The store's revision in the snapshot.
     pub revision: u64,
-    /// Later snapshots that could not be used, each with the reason.
+    /// Newer snapshots that could not be used, each with the reason.
     pub skipped: Vec<String>,
     /// What may have been lost, in a sentence.
     pub may_be_lost: String,
@@ -353,7 +354,7 @@ pub struct MemberStatus {
 pub struct BecameLeader {
     /// The term in which this node leads.
     pub term: u64,
-    /// The state at that point; [`Applied`] continues from it without a gap.
+    /// The state when this node became the leader; [`Applied`] messages carry all later changes.
     pub view: View,
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::messages::{LogOptions, LogStream};
 use crate::agent::{PodUsage, Resource, Usage};
 use crate::resource::Status;
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
 /// The pods that the leader has assigned to this node: either the full set, or the changes since the last message.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,25 +34,25 @@ pub struct AssignPods {
 }
 
 /// An object that pods on a node read: a ConfigMap, a Secret, or the volume of a PersistentVolumeClaim. The object is
-/// sent once, even if many pods read it. It is sent again when it changes.
+/// sent once, even if many pods read it. It is sent again when it changes. The protocol calls all these objects "maps".
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireMap {
-    /// Its kind and key.
-    pub read: Read,
-    /// The object as JSON; `None` if it is gone, or if no pod there reads it any more.
+    /// The object's kind and key.
+    pub read: ReadTarget,
+    /// The object as JSON; `None` if it is gone, or if no pod on the node reads it any more.
     pub object: Option<Bytes>,
 }
 
 /// The bytes that a [`WireMap`] takes in a frame, in addition to its name and its object.
-const MAP_BYTES_MIN: usize = 64;
+const MAP_OVERHEAD_BYTES: usize = 64;
 
 impl WireMap {
-    /// The size in a frame, in bytes. The name is counted too: a deleted object consists only of its name, but there may
-    /// be tens of thousands of deleted objects.
+    /// The size in a frame, in bytes. The name is counted too, because tens of thousands of objects may be deleted at
+    /// once, and their entries contain only names.
     pub fn bytes(&self) -> usize {
         let key = self.read.key();
         let object = self.object.as_ref().map_or(0, Bytes::len);
-        MAP_BYTES_MIN + key.namespace.len() + key.name.len() + object
+        MAP_OVERHEAD_BYTES + key.namespace.len() + key.name.len() + object
     }
 }
 
@@ -61,9 +61,9 @@ impl WireMap {
 pub struct WireAssignment {
     /// The pod's UID.
     pub uid: String,
-    /// The pod, with UID and status.
+    /// The Pod as JSON, including its UID and status.
     pub pod: Bytes,
-    /// True if no other node can ever have run this pod.
+    /// True if it is certain that no other node has ever run this pod.
     #[serde(default)]
     pub fresh: bool,
     /// A signature with which a worker can prove to later leaders that it was assigned this pod. Empty for members.
@@ -82,7 +82,7 @@ pub struct LeasePods {
     pub term: u64,
     /// When the lease ends, as time since the machine's boot.
     pub until: Duration,
-    /// True if no other node can still be running the unique pods assigned to this node.
+    /// Whether the node may also start its unique pods. True if no other node can still be running them.
     pub start: bool,
 }
 
@@ -121,7 +121,7 @@ pub struct PodReport {
     pub uid: String,
     /// `PodStatus` as JSON.
     pub status: Bytes,
-    /// The pod was deleted, has ended, and was removed from the node, so its object may be deleted.
+    /// True if the pod is terminating and the node has stopped and removed it. The Pod object may then be deleted.
     pub gone: bool,
 }
 
@@ -172,7 +172,7 @@ pub struct DescribeNode {
 /// A node as its agent sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDescription {
-    /// `docker://20.10.24`, `process://0.1.0`; "" while no engine answers.
+    /// For example `docker://20.10.24` or `process://0.1.0`; "" while no container engine answers.
     pub container_runtime_version: String,
     /// Kernel's release.
     pub kernel_version: String,
@@ -182,7 +182,7 @@ pub struct NodeDescription {
     pub cpu_millis: u64,
     /// Memory that pods may use, bytes.
     pub memory_bytes: u64,
-    /// The maximum number of pods that it accepts.
+    /// The maximum number of pods that the node accepts.
     pub pods_max: u64,
     /// Its addresses, the preferred one first.
     pub addresses: Vec<std::net::IpAddr>,
@@ -190,14 +190,14 @@ pub struct NodeDescription {
     pub problem: Option<String>,
     /// The number of pods that are assigned to this node and have not ended.
     pub active_pods: usize,
-    /// The active pods that have a running container.
+    /// The number of active pods that have a running container.
     pub running_pods: usize,
     /// The number of pods that the agent found already running, and that no leader has assigned to this node since.
     pub unclaimed_pods: usize,
     /// The resource usage of each pod.
     pub usage: Vec<PodUsage>,
-    /// The pods' usage was not measured this time, or not in time, so `usage` is meaningless. This is a separate flag
-    /// because leaders of earlier versions expect a list.
+    /// True if the measurement of the pods' usage was skipped or timed out, so `usage` is meaningless. `usage` cannot
+    /// be an `Option`, because leaders of earlier versions expect a list.
     #[serde(default)]
     pub usage_missing: bool,
     /// The usage of the whole machine; `None` from versions that do not report it, and in the simulation.
@@ -206,7 +206,7 @@ pub struct NodeDescription {
     /// The resources that the node is running out of.
     #[serde(default)]
     pub shortages: BTreeSet<Resource>,
-    /// The number of this description, counted from 1; 0 from a version without leases.
+    /// The sequence number of this description, counted from 1; 0 from a version without leases.
     #[serde(default)]
     pub number: u64,
     /// The size of the containers' disk, in bytes; 0 from versions that do not report it, and until it is measured.

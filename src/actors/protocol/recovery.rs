@@ -12,11 +12,11 @@ use crate::raft::{ClusterId, PeerId, Position, Term};
 use crate::store::{Operation, Revision};
 
 /// Asks a peer to stop taking part in the current epoch, because a later epoch will start with the winner's log. The
-/// answer is the end of this peer's own log, which no longer changes afterwards.
+/// answer is the position of the last entry in this peer's own log. After the promise, that log no longer changes.
 #[derive(Message, Clone, Debug, Serialize, Deserialize)]
 #[rtype(result = "Result<Position, PromiseRefused>")]
 pub struct MakePromise {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: u64,
     /// The epoch, and its winner.
     pub promise: Promise,
@@ -35,7 +35,7 @@ pub struct Promise {
     pub winner: PeerId,
 }
 
-/// Why a peer does not promise. Nothing was changed.
+/// Why a peer refuses to make a promise. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PromiseRefused {
     /// The peer is not a member of the requested cluster.
@@ -59,7 +59,7 @@ pub enum PromiseRefused {
 #[derive(Message, Clone, Debug, Serialize, Deserialize)]
 #[rtype(result = "Result<Revision, BeginRefused>")]
 pub struct BeginEpoch {
-    /// The cluster and the epoch that begins.
+    /// The cluster's id and the new epoch.
     pub cluster: ClusterId,
     /// A term that is at least as high as every survivor's term.
     pub term: Term,
@@ -69,7 +69,7 @@ pub struct BeginEpoch {
     pub record: Vec<Operation>,
 }
 
-/// Why a peer does not begin an epoch. Nothing was changed.
+/// Why a peer refuses to begin an epoch. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BeginRefused {
     /// The peer's latest promise is for another epoch or for another winner.

@@ -11,35 +11,36 @@ use serde_json::{Value, json};
 use super::wire::Contact;
 use crate::raft::PeerId;
 use crate::resource::cache::nodes::{
-    CONTACT, EVICTION, INCARNATION, REGISTRAR, TerminationNotice, eviction,
+    CONTACT, EVICTION, INCARNATION, REGISTRAR, TerminationNotice, termination_notice_of,
 };
 use crate::resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
 use crate::store::{Revision, View};
 
 /// Pod conditions that a node reports only while they are true.
 const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
-/// The text with which the [`CONTACT`] annotation starts in the stored JSON of a Node. This text cannot occur anywhere
-/// else: a label cannot have such a value, quotes inside strings are escaped, and clients cannot write this annotation.
+/// The text with which the [`CONTACT`] annotation starts in the stored JSON of a Node. A client cannot put this text
+/// into a Node: a label cannot have such a value, quotes inside strings are escaped, and clients may not write this
+/// annotation.
 const CONTACT_FIELD: &str = "\"kagero.dev/contact\":\"{";
 
 /// The Nodes that a Kagero process registered, each with its incarnation and contact. Other Nodes are not decoded,
 /// because clients may create any number of them, of any size. A Node that cannot be decoded is skipped; the informer
 /// logs that error.
-pub(crate) fn nodes(view: &View) -> impl Iterator<Item = (Node, PeerId, Contact)> {
+pub(crate) fn registered_nodes(view: &View) -> impl Iterator<Item = (Node, PeerId, Contact)> {
     view.range("nodes/")
-        .filter_map(|(_, record)| node(&record.value))
+        .filter_map(|(_, record)| decode_registered_node(&record.value))
 }
 
-/// Like [`nodes`], for one stored Node; `None` if no Kagero process registered it.
-pub(crate) fn node(value: &[u8]) -> Option<(Node, PeerId, Contact)> {
+/// Decodes one stored Node, with its incarnation and contact; `None` if no Kagero process registered it.
+pub(crate) fn decode_registered_node(value: &[u8]) -> Option<(Node, PeerId, Contact)> {
     memmem::find(value, CONTACT_FIELD.as_bytes())?;
     let node = serde_json::from_slice(value).ok()?;
-    let (id, contact) = registered(&node)?;
+    let (id, contact) = read_registration(&node)?;
     Some((node, id, contact))
 }
 
 /// The incarnation and contact in a Node; `None` if no Kagero process registered it.
-pub fn registered(node: &Node) -> Option<(PeerId, Contact)> {
+pub fn read_registration(node: &Node) -> Option<(PeerId, Contact)> {
     let annotations = node.metadata.annotations.as_ref()?;
     let id = u64::from_str_radix(annotations.get(INCARNATION)?, 16).ok()?;
     let contact = Contact::decode(annotations.get(CONTACT)?.as_bytes()).ok()?;
@@ -72,12 +73,12 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                 incarnation: id.to_string(),
                 ..notice
             });
-            // Remove the earlier labels. Otherwise a worker could get the labels of another token, by taking the name of
-            // a node that is gone.
-            let earlier = registered(old_node).filter(|_| contact.token.is_some());
-            for key in earlier
+            // For a worker, remove the labels of the earlier process. Otherwise a worker could get the labels of
+            // another token, by taking the name of a node that is gone.
+            let old_registration = read_registration(old_node).filter(|_| contact.token.is_some());
+            for key in old_registration
                 .into_iter()
-                .flat_map(|(_, earlier)| earlier.labels.into_keys())
+                .flat_map(|(_, old_contact)| old_contact.labels.into_keys())
             {
                 if metadata["labels"].get(&key).is_none() {
                     metadata["labels"][key.as_str()] = Value::Null;
@@ -98,14 +99,15 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
 
 /// The termination notice in the earlier process's Node, if the new process runs on the same boot of the same machine.
 fn inherited_notice(old_node: &Node, contact: &Contact) -> Option<TerminationNotice> {
-    let (_, earlier) = registered(old_node)?;
+    let (_, old_contact) = read_registration(old_node)?;
     let boot_of = |contact: &Contact| (contact.machine_id.clone(), contact.boot_id.clone());
-    (boot_of(&earlier) == boot_of(contact)).then(|| eviction(old_node))?
+    (boot_of(&old_contact) == boot_of(contact)).then(|| termination_notice_of(old_node))?
 }
 
-/// The write that announces the termination of a node's machine, or withdraws the announcement.
-pub fn announce(node: &str, eviction: Option<&TerminationNotice>) -> Request {
-    let text = eviction.map(TerminationNotice::encode);
+/// The write that announces the termination of a node's machine, or withdraws the announcement if `termination_notice`
+/// is `None`.
+pub fn announce_termination(node: &str, termination_notice: Option<&TerminationNotice>) -> Request {
+    let text = termination_notice.map(TerminationNotice::encode);
     let patch = json!({ "metadata": { "annotations": { EVICTION: text } } });
     let verb = Verb::Patch(PatchType::Merge, patch);
     node_request(Some(node.to_owned()), None, verb)
@@ -142,8 +144,9 @@ pub fn report_pod(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
             }
         }
     }
-    for addresses in ["podIPs", "hostIPs"] {
-        if let Some(addresses) = status[addresses].as_array_mut() {
+    // Without `$patch: replace`, a strategic merge patch would keep the old addresses.
+    for field in ["podIPs", "hostIPs"] {
+        if let Some(addresses) = status[field].as_array_mut() {
             addresses.push(json!({"$patch": "replace"}));
         }
     }
@@ -221,9 +224,9 @@ mod tests {
             ..notice
         };
         assert_eq!(kept_notice(&contact(4)), Some(expected));
-        let mut restarted = contact(4);
-        restarted.boot_id = "another".into();
-        assert_eq!(kept_notice(&restarted), None);
+        let mut rebooted = contact(4);
+        rebooted.boot_id = "another".into();
+        assert_eq!(kept_notice(&rebooted), None);
         let mut replaced = contact(4);
         replaced.machine_id = "another".into();
         assert_eq!(kept_notice(&replaced), None);
@@ -231,15 +234,17 @@ mod tests {
 
     #[test]
     fn a_worker_does_not_inherit_the_labels_of_the_earlier_process() {
-        let mut earlier = contact(4);
-        earlier.labels.insert("pci".to_owned(), "yes".to_owned());
-        let Verb::Create(node) = register(None, PeerId(1), &earlier).verb else {
+        let mut old_contact = contact(4);
+        old_contact
+            .labels
+            .insert("pci".to_owned(), "yes".to_owned());
+        let Verb::Create(node) = register(None, PeerId(1), &old_contact).verb else {
             panic!("expected a create request");
         };
         let old_node = (serde_json::from_value(node).unwrap(), 7);
-        let mut later = contact(4);
-        later.token = Some("spot".to_owned());
-        let Verb::Patch(_, patch) = register(Some(&old_node), PeerId(2), &later).verb else {
+        let mut new_contact = contact(4);
+        new_contact.token = Some("spot".to_owned());
+        let Verb::Patch(_, patch) = register(Some(&old_node), PeerId(2), &new_contact).verb else {
             panic!("expected a patch request");
         };
         assert_eq!(patch["metadata"]["labels"].get("pci"), Some(&Value::Null));

@@ -6,7 +6,7 @@
 
 use super::images::ImageCall;
 use super::wire::{Answer, Call, Contact, FromDialler, Identity};
-use crate::env::network::Speaker;
+use crate::env::network::PeerRole;
 use crate::raft::{Configuration, Position, RaftSummary};
 
 /// The role of a node in a cluster. Each role also has the permissions of the roles listed before it.
@@ -20,12 +20,12 @@ pub enum Role {
     Member,
 }
 
-impl From<&Speaker> for Role {
-    fn from(speaker: &Speaker) -> Self {
-        match speaker {
-            Speaker::Member => Self::Member,
-            Speaker::Worker(_) => Self::Worker,
-            Speaker::Stranger => Self::Stranger,
+impl From<&PeerRole> for Role {
+    fn from(peer_role: &PeerRole) -> Self {
+        match peer_role {
+            PeerRole::Member => Self::Member,
+            PeerRole::Worker(_) => Self::Worker,
+            PeerRole::Stranger => Self::Stranger,
         }
     }
 }
@@ -68,26 +68,26 @@ impl Call {
         }
     }
 
-    /// Whether this call may be sent to `node`. A worker may only be asked about itself, because all other calls
-    /// contain the cluster's data.
-    pub fn may_be_sent_to(&self, node: &Speaker) -> bool {
+    /// Whether this call may be sent to a node with this role. A worker may only be asked about itself,
+    /// because all other calls contain the cluster's data.
+    pub fn may_be_sent_to(&self, node: &PeerRole) -> bool {
         match node {
-            Speaker::Member => true,
-            Speaker::Worker(_) => matches!(self, Self::Who | Self::GetRecoveryReport),
-            Speaker::Stranger => false,
+            PeerRole::Member => true,
+            PeerRole::Worker(_) => matches!(self, Self::Who | Self::GetRecoveryReport),
+            PeerRole::Stranger => false,
         }
     }
 }
 
 impl Answer {
-    /// Returns the part of a node's answer that can be trusted. A worker is trusted only about its own identity, and about
-    /// whether it has a leader. Returns `None` if the answer contains neither. If a worker lies about having a leader, it
-    /// can only delay a recovery.
-    pub fn trusted_part(self, sender: &Speaker) -> Option<Self> {
+    /// Returns the part of a node's answer that can be trusted. A worker is trusted only about its own identity, and
+    /// about whether it has a leader. Returns `None` if the answer contains neither. A worker that lies about having a
+    /// leader can only delay a recovery.
+    pub fn trusted_part(self, sender: &PeerRole) -> Option<Self> {
         let node = match sender {
-            Speaker::Member => return Some(self),
-            Speaker::Worker(worker) => &worker.node,
-            Speaker::Stranger => return None,
+            PeerRole::Member => return Some(self),
+            PeerRole::Worker(worker) => &worker.node,
+            PeerRole::Stranger => return None,
         };
         match self {
             Self::Who(reported) if reported.contact.name == *node => Some(Self::Who(Identity {
@@ -106,8 +106,8 @@ impl Answer {
                 ..reported
             })),
             Self::Testified(mut reported) if reported.process.name == *node => {
-                let with_leader = reported.summary.filter(|summary| summary.hears_leader);
-                reported.summary = with_leader.map(|summary| RaftSummary {
+                let summary_with_leader = reported.summary.filter(|summary| summary.hears_leader);
+                reported.summary = summary_with_leader.map(|summary| RaftSummary {
                     position: Position::default(),
                     configuration: Configuration::default(),
                     ..summary

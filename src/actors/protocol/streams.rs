@@ -1,7 +1,7 @@
 //! The frames that two nodes exchange to connect a client to a pod, for `kubectl exec`, `attach` and `port-forward`.
 //!
-//! Each client has its own connection between the two nodes, so that its stream survives a change of leader. Each side
-//! has at most [`STREAM_PIECES_MAX`] unacknowledged chunks in flight.
+//! Each client has its own connection between the two nodes, separate from the leader's sessions. So its stream
+//! survives a change of leader. Each side has at most [`STREAM_CHUNKS_MAX`] unacknowledged chunks in flight.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use crate::env::exec::{Exec, ExecOutput, TerminalSize};
 use crate::resource::Status;
 
 /// The maximum number of chunks in flight in each direction. At this limit, the sender waits.
-pub const STREAM_PIECES_MAX: usize = 16;
+pub const STREAM_CHUNKS_MAX: usize = 16;
 
 /// Connects a client to a command, container or port in a pod, on any node.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub enum StreamTarget {
         /// Whether the command has a terminal.
         terminal: bool,
     },
-    /// The container's own input and output.
+    /// The input and output of the container's main process.
     Attach {
         /// The container's name.
         container: String,
@@ -64,7 +64,7 @@ pub enum StreamTarget {
 pub enum ToPod {
     /// Opens the stream. This is the first frame.
     Open(OpenStream),
-    /// A piece of input.
+    /// A chunk of input.
     Input(Bytes),
     /// There is no more input.
     InputEnded,

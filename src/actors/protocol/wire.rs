@@ -14,7 +14,7 @@ use super::node_messages::{HeldPod, NodeDescription, PodNote, PodReport, WireAss
 use super::recovery::{BeginEpoch, MakePromise};
 use super::streams::{FromPod, ToPod};
 use super::workers::{
-    CertificateRequest, IssuedCertificate, NewsPart, PodCertificateCall, PodName,
+    CertificateRequest, IssuedCertificate, PodCertificateCall, PodName, StateUpdatePart,
 };
 use crate::env::data_plane::mode::PodNetworkInfo;
 use crate::raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
@@ -38,7 +38,7 @@ pub struct Contact {
     pub address: String,
     /// `host:port` of the API.
     pub api: String,
-    /// The machine's id, which stays the same over restarts.
+    /// The machine's id, which stays the same across restarts.
     pub machine_id: String,
     /// The id of the machine's current boot.
     pub boot_id: String,
@@ -73,18 +73,18 @@ pub struct Contact {
     /// address, or if `api` is not in the pods' first address family.
     #[serde(default)]
     pub api_at_gateway: bool,
-    /// How its pods are reached from other machines.
+    /// How the node's pods are reached from other machines.
     #[serde(default, skip_serializing_if = "PodNetworkInfo::is_default")]
     pub pod_network: PodNetworkInfo,
 }
 
 impl Contact {
-    /// Encodes it as it is stored in the Raft configuration.
+    /// Encodes the contact in the format of the Raft configuration.
     pub fn encode(&self) -> Bytes {
         Bytes::from(serde_json::to_vec(self).expect("a contact has only string keys"))
     }
 
-    /// Decodes it from the Raft configuration.
+    /// Decodes a contact from the format of the Raft configuration.
     pub fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(bytes)
     }
@@ -108,7 +108,7 @@ pub enum FromDialler {
     ReadLog(OpenLog),
     /// The reader has read this many chunks of the log, so the other side may send that many more.
     LogTaken(usize),
-    /// Connect to something in a pod, on a connection of its own.
+    /// Connect to a command, container or port in a pod, on a connection of its own.
     Stream(ToPod),
     /// Subscribe to the objects that a node without a replica needs, and to their changes. Uses its own connection.
     Follow,
@@ -129,12 +129,12 @@ pub enum FromListener {
     /// A chunk of a log. An empty chunk signals that the log is open. The last chunk is followed by
     /// [`FromListener::LogEnded`], and then the connection is closed.
     Log(Bytes),
-    /// The log has ended; with the error, if there was one.
+    /// The log has ended. Contains the error, if there was one.
     LogEnded(Option<Status>),
-    /// From the command, container or port in the pod.
+    /// A frame from the command, container or port in the pod.
     Stream(FromPod),
     /// The response to [`FromDialler::Follow`].
-    News(NewsPart),
+    News(StateUpdatePart),
 }
 
 /// A request to another node.
@@ -150,13 +150,14 @@ pub enum Call {
         /// Its first configuration.
         configuration: Configuration,
     },
-    /// Admit this incarnation to the cluster. A node that does not lead forwards it once to the leader.
+    /// Admit this incarnation to the cluster. A node that is not the leader forwards the call once to the leader.
     Join {
         /// The incarnation.
         id: PeerId,
         /// How it is reached.
         contact: Contact,
-        /// True if this process was admitted before. Then it must not take its node name back from a later process.
+        /// True if this process was admitted before. In that case, it must not take its node name back from a later
+        /// process.
         #[serde(default)]
         again: bool,
         /// Whether the receiver may forward the call. False after one forwarding, so that two nodes with outdated
@@ -185,7 +186,7 @@ pub enum Call {
     GetPodCertificate(Box<PodCertificateCall>),
 }
 
-/// The answer to a [`Call`]. Each variant names the call that it answers.
+/// The answer to a [`Call`]. "To `X`" in a variant's documentation means that the variant answers the call `X`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Answer {
     /// To `Who`.
@@ -219,23 +220,24 @@ pub enum Answer {
 /// A node's identity, and what it knows of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Its incarnation.
+    /// The node's incarnation.
     pub id: PeerId,
-    /// How it is reached.
+    /// How the node is reached.
     pub contact: Contact,
     /// The cluster it belongs to, if any.
     pub cluster: Option<ClusterId>,
-    /// The leader's peer address, if it knows one.
+    /// The leader's peer address, if the node knows a leader.
     pub leader: Option<String>,
     /// The cluster's complete list of members, if this node leads. Empty if this node does not lead, because then its
     /// list may be outdated.
     #[serde(default)]
     pub members: Vec<PeerId>,
-    /// The node is in no cluster, but a leader tried to reach an earlier process of the same node. This proves that the
-    /// earlier process's cluster still exists.
+    /// True if the node is in no cluster, but a leader tried to reach an earlier process of the same node. This proves
+    /// that the earlier process's cluster still exists.
     #[serde(default)]
     pub called: bool,
-    /// The node is in no cluster yet, but it has claimed or proposed a new cluster, and may start that cluster at any time.
+    /// True if the node is in no cluster yet, but it has claimed or proposed a new cluster, and may start that cluster
+    /// at any time.
     #[serde(default)]
     pub bootstraps: bool,
     /// API addresses of the cluster's members, for nodes that hold no replica.
@@ -256,11 +258,11 @@ pub enum ToNode {
         term: u64,
         /// The incarnation that the leader wants to reach.
         to: PeerId,
-        /// The leader's peer address; "" if not sent. If another incarnation than `to` receives this message, it uses the
-        /// address to find the cluster.
+        /// The leader's peer address; "" if not sent. If an incarnation other than `to` receives this message, it uses
+        /// the address to find the cluster.
         #[serde(default)]
         leader: String,
-        /// The range of the node's pods, from its Node.
+        /// The address range of the node's pods, from its Node object.
         #[serde(default)]
         pod_range: Option<String>,
     },
@@ -285,7 +287,7 @@ pub enum ToNode {
     Lease {
         /// The description's number.
         number: u64,
-        /// True if no other node can still be running the unique pods assigned to this node.
+        /// Whether the node may also start its unique pods. True if no other node can still be running them.
         start: bool,
     },
 }
@@ -297,11 +299,11 @@ pub enum ToLeader {
     /// epoch, before `Opened`. The new leader's store may lack these pods, and the leader must know about them before it
     /// assigns pods.
     Holds(Vec<HeldPod>),
-    /// The session is open; with the node's description.
+    /// The session is open. Contains the node's description.
     Opened(NodeDescription),
     /// The session is refused, for this reason.
     Refused(String),
-    /// Pods changed state.
+    /// The states of these pods have changed.
     Reports(Vec<PodReport>),
     /// Answer to `Poll`.
     Alive(NodeDescription),

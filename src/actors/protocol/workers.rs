@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 /// A worker's request for a new or renewed certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRequest {
-    /// Its join token.
+    /// The worker's join token.
     pub token: String,
     /// The identity that the worker requests.
     pub wish: JoinRequest,
-    /// Its public key (SEC 1). The certificate can only be used with the matching private key.
+    /// The worker's public key, in SEC 1 encoding. The certificate can only be used with the matching private key.
     pub public_key: Bytes,
 }
 
@@ -45,14 +45,14 @@ pub struct PodCertificateCall {
     pub pod: PodName,
     /// The id of one of the pod's `podCertificate` volume sources.
     pub source: u64,
-    /// A PKCS #10 request in DER with the public key.
+    /// A PKCS #10 request in DER that carries the public key (`stubPKCS10Request` in Kubernetes).
     pub stub: Bytes,
 }
 
 /// One part of an update for a node without a replica. An update contains changes of Nodes, Services and the other
 /// objects that the node needs. A large update is split into several parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewsPart {
+pub struct StateUpdatePart {
     /// True for the first part of an update that contains the whole state. Any object that is missing from that update
     /// was deleted.
     pub begins: bool,

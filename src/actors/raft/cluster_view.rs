@@ -13,11 +13,11 @@ pub struct SoftState {
     pub cluster: ClusterId,
     /// The Raft id of this process.
     pub id: PeerId,
-    /// Its role.
+    /// The peer's role.
     pub role: Role,
-    /// Its term.
+    /// The peer's current term.
     pub term: Term,
-    /// The leader that it knows.
+    /// The current leader, if the peer knows it.
     pub leader: Option<PeerId>,
     /// The voters, the learners and their contacts, according to the peer's log.
     pub configuration: Arc<Configuration>,
@@ -26,10 +26,10 @@ pub struct SoftState {
     pub leads: bool,
 }
 
-/// The state that this node's Raft peer last published.
+/// The store's state and the soft state, as this node's Raft peer last published them.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
-    /// The newest state.
+    /// The newest state of the store.
     pub view: View,
     /// The peer's role, its term and its leader.
     pub soft_state: SoftState,

@@ -30,10 +30,13 @@ pub(super) struct Member {
     pub(super) store: Store,
     pub(super) contacts: Arc<BTreeMap<PeerId, Bytes>>,
     pub(super) configuration: Arc<Configuration>,
+    /// Proposals that are in the log, and whose callers wait until the entries are applied.
     pub(super) pending: PendingProposals,
-    pub(super) tags: BTreeMap<Tag, Pending>,
-    pub(super) next_tag: Tag,
-    pub(super) next_sequence: u64,
+    /// Requests that the Raft core has not answered yet, by tag.
+    pub(super) pending_requests: BTreeMap<Tag, PendingRequest>,
+    pub(super) last_tag: Tag,
+    /// The sequence number of the last id from [`Self::next_proposal_id`].
+    pub(super) last_proposal_sequence: u64,
     /// The term in which this peer leads. `None` unless the peer is the leader and has applied an entry of that term.
     pub(super) leading_term: Option<Term>,
     /// The soft state that was last published.
@@ -46,15 +49,15 @@ pub(super) struct Member {
     /// True if this peer has begun an epoch and has not yet published the new state. All watches must then restart.
     pub(super) is_new_epoch: bool,
     /// The task that is encoding a snapshot for another member, if there is one.
-    pub(super) encoding: Option<SpawnHandle>,
+    pub(super) encoding_task: Option<SpawnHandle>,
     /// How much history the store keeps for watches that begin in the past.
     history: HistoryBounds,
 }
 
 /// The inputs for a new epoch, in addition to the log that the recovery chose.
-pub(super) struct EpochStart {
+pub(super) struct RecoveredEpoch {
     pub(super) cluster: ClusterId,
-    /// The epoch's terms are higher than this one.
+    /// All terms of the new epoch are higher than this term.
     pub(super) term: Term,
     pub(super) configuration: Configuration,
     /// The writes that store a description of the recovery.
@@ -64,7 +67,7 @@ pub(super) struct EpochStart {
 }
 
 /// A request that the core has not answered yet.
-pub(super) enum Pending {
+pub(super) enum PendingRequest {
     Propose(Vec<oneshot::Sender<Result<Outcome, ProposeError>>>),
     Read(oneshot::Sender<Result<View, ProposeError>>),
     Reconfigure(oneshot::Sender<Result<(), Rejected>>),
@@ -82,9 +85,9 @@ impl Member {
     ) -> Self {
         // A peer that bootstraps starts with an empty state, which counts as applied up to `BOOTSTRAP_INDEX`. A peer that
         // joins has applied nothing, and receives a snapshot before any entry.
-        let bootstrapped = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
+        let bootstrap_position = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
         let (applied, applied_term) = if bootstrap.is_some() {
-            bootstrapped
+            bootstrap_position
         } else {
             (0, 0)
         };
@@ -107,16 +110,16 @@ impl Member {
             raft,
             store: Store::new(),
             pending: PendingProposals::default(),
-            tags: BTreeMap::new(),
-            next_tag: 0,
-            next_sequence: 0,
+            pending_requests: BTreeMap::new(),
+            last_tag: 0,
+            last_proposal_sequence: 0,
             leading_term: None,
             last_published: None,
             reads: VecDeque::new(),
             applied: 0,
             applied_term: 0,
             is_new_epoch: false,
-            encoding: None,
+            encoding_task: None,
             history: HistoryBounds::default(),
         }
     }
@@ -136,14 +139,14 @@ impl Member {
         mut self,
         id: PeerId,
         config: Config,
-        epoch_start: EpochStart,
+        epoch_start: RecoveredEpoch,
         now: Duration,
         entropy: StdRng,
     ) -> Self {
-        let (committed, tail) = (self.store.revision(), self.raft.uncommitted());
-        // These changes are not published one by one, because watchers list again.
-        let tail = self.apply(tail);
-        let EpochStart {
+        let (committed, uncommitted) = (self.store.revision(), self.raft.uncommitted());
+        // These changes are not sent to watchers, because all watches restart in a new epoch.
+        let tail = self.apply(uncommitted);
+        let RecoveredEpoch {
             cluster,
             term,
             configuration,
@@ -173,19 +176,19 @@ impl Member {
             applied: index,
             applied_term: term,
             pending: PendingProposals::default(),
-            tags: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             reads: VecDeque::new(),
             leading_term: None,
             last_published: None,
             is_new_epoch: true,
-            encoding: None,
+            encoding_task: None,
             // Keep the proposal counter, because the store still remembers the proposal ids of the previous epoch.
             ..self
         }
     }
 
     /// Begins an epoch with a state from a backup. Like [`Self::begin_epoch`], but there is no earlier log to apply.
-    pub(super) fn restored(
+    pub(super) fn from_backup(
         id: PeerId,
         config: Config,
         start_epoch: StartEpoch,
@@ -227,27 +230,27 @@ impl Member {
         self.applied > 0
     }
 
-    /// An id for a proposal that came without one.
-    pub(super) fn proposal_id(&mut self, peer: PeerId) -> ProposalId {
-        self.next_sequence += 1;
+    /// Creates an id for a proposal that has no id yet.
+    pub(super) fn next_proposal_id(&mut self, peer: PeerId) -> ProposalId {
+        self.last_proposal_sequence += 1;
         ProposalId {
             origin: peer.0,
-            sequence: self.next_sequence,
+            sequence: self.last_proposal_sequence,
         }
     }
 
     /// Stores a pending request, and returns a new tag. The Raft core uses the tag when it answers the request.
-    pub(super) fn register_request(&mut self, pending: Pending) -> Tag {
-        self.next_tag += 1;
-        self.tags.insert(self.next_tag, pending);
-        self.next_tag
+    pub(super) fn register_request(&mut self, pending: PendingRequest) -> Tag {
+        self.last_tag += 1;
+        self.pending_requests.insert(self.last_tag, pending);
+        self.last_tag
     }
 
     /// Replaces the state with a snapshot. If the snapshot cannot be decoded, the process stops, because the replicas
     /// would otherwise diverge.
     ///
     /// Unlike encoding, decoding does not yield to other tasks, because the next entries must be applied to the decoded
-    /// state. Only a learner, or a voter that was away for a long time, is blocked in this way. If the leader needs that
+    /// state. Only a learner, or a voter that lags far behind, is blocked in this way. If the leader needs that
     /// voter for its quorum in the meantime, there may be one extra election.
     pub(super) fn restore(&mut self, snapshot: &Snapshot) {
         self.store = match Store::restore(&snapshot.data) {
@@ -259,7 +262,7 @@ impl Member {
         };
         self.applied = snapshot.index;
         self.applied_term = snapshot.term;
-        self.pending.skip_to(snapshot.index);
+        self.pending.on_snapshot_installed(snapshot.index);
     }
 
     /// Applies committed entries, and answers the callers that proposed them.
@@ -295,32 +298,33 @@ impl Member {
         applied.outcome
     }
 
-    /// Handles the core's answer to a request. If proposals were accepted, their callers now wait until the entries are
-    /// applied. If the proposals were rejected, their callers get the error.
+    /// Handles the core's answer to a proposal or a reconfiguration. If proposals were accepted, their callers now wait
+    /// until the entries are applied. If the proposals were rejected, their callers get the error.
     pub(super) fn on_proposed(&mut self, tag: Tag, accepted: Result<(Index, Term), Rejected>) {
-        match (self.tags.remove(&tag), accepted) {
-            (Some(Pending::Propose(answers)), Ok((first, term))) => {
+        match (self.pending_requests.remove(&tag), accepted) {
+            (Some(PendingRequest::Propose(answers)), Ok((first, term))) => {
                 for (index, answer) in (first..).zip(answers) {
                     self.pending.wait(index, term, answer);
                 }
             }
-            (Some(Pending::Propose(answers)), Err(rejected)) => {
+            (Some(PendingRequest::Propose(answers)), Err(rejected)) => {
                 for answer in answers {
                     // The caller may have given up.
                     let _ = answer.send(Err(rejected.clone().into()));
                 }
             }
-            (Some(Pending::Reconfigure(answer)), accepted) => {
+            (Some(PendingRequest::Reconfigure(answer)), accepted) => {
                 let _ = answer.send(accepted.map(|_| ()));
             }
-            (Some(Pending::Read(_)) | None, _) => {
+            (Some(PendingRequest::Read(_)) | None, _) => {
                 unreachable!("the core answers each proposal once, and answers reads separately")
             }
         }
     }
 
-    pub(super) fn answer_read(&mut self, tag: Tag, index: Result<Index, Rejected>) {
-        let Some(Pending::Read(answer)) = self.tags.remove(&tag) else {
+    /// Handles the core's answer to a read. An accepted read waits until `index` is applied.
+    pub(super) fn on_read_index(&mut self, tag: Tag, index: Result<Index, Rejected>) {
+        let Some(PendingRequest::Read(answer)) = self.pending_requests.remove(&tag) else {
             unreachable!("the core answers a read's tag once")
         };
         match index {

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
-use super::member::{Member, Pending};
-use super::state_quota::{StateQuota, quota_error};
+use super::member::{Member, PendingRequest};
+use super::state_quota::{StateQuota, oversized_snapshot_error};
 use crate::actors::metrics::RaftMetrics;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::dial::PeerIntroduction;
@@ -50,9 +50,10 @@ pub mod transfer;
 const IDLE_INTERVAL_MS: u64 = 50;
 /// The maximum number of contacts kept for peers outside of the configuration. No cluster has this many members. These
 /// contacts are dropped when the configuration changes.
-const INTRODUCED_MAX: usize = 64;
+const EXTRA_CONTACTS_MAX: usize = 64;
 
-/// Take part in a cluster: bootstrap it or join it. The answer is whether this peer takes part.
+/// Take part in a cluster: bootstrap it or join it. The answer is false if this peer has promised a later epoch, and so
+/// refuses.
 #[derive(Message, Debug)]
 #[rtype(result = "bool")]
 pub struct StartRaft {
@@ -118,16 +119,16 @@ pub struct SendEnvelopes {
 pub struct Published {
     /// The newest state.
     pub view: View,
-    /// The changes since the last such message. If `restored`, they are incomplete.
+    /// The changes since the last such message. The list is incomplete if `restored` is true.
     pub events: Arc<Vec<Event>>,
-    /// The state was replaced by a snapshot, so watches must start again.
+    /// True if a snapshot replaced the state or a new epoch began. Watches must then start again.
     pub restored: bool,
     /// The peer's role, its term and its leader.
     pub soft_state: SoftState,
 }
 
 /// The actors that receive a peer's output.
-pub struct ProgressListeners {
+pub struct PeerListeners {
     /// Sends envelopes to other peers.
     pub send: Recipient<SendEnvelopes>,
     /// Receives every change (`StoreService`).
@@ -177,7 +178,7 @@ pub struct RaftPeer {
     history: HistoryBounds,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    listeners: ProgressListeners,
+    listeners: PeerListeners,
     metrics: RaftMetrics,
     /// Decides which writes fit into the members' memory.
     quota: StateQuota,
@@ -189,7 +190,7 @@ pub struct RaftPeer {
     previous: Option<Member>,
     /// The latest promise that this peer made in a recovery.
     promise: Option<Promise>,
-    /// This peer was removed from the cluster, and its core does not tick.
+    /// True if this peer was removed from the cluster. Its core then gets no ticks.
     elections_stopped: bool,
     /// Fires at the core's next deadline.
     timer: Option<SpawnHandle>,
@@ -199,7 +200,7 @@ pub struct RaftPeer {
     ///
     /// - Peers that dialled this node. A learner without a snapshot has no configuration, but must answer its leader.
     /// - Peers that were in the previous configuration.
-    introduced: BTreeMap<PeerId, Bytes>,
+    extra_contacts: BTreeMap<PeerId, Bytes>,
 }
 
 impl RaftPeer {
@@ -209,7 +210,7 @@ impl RaftPeer {
         config: Config,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
-        listeners: ProgressListeners,
+        listeners: PeerListeners,
         metrics: RaftMetrics,
     ) -> Self {
         Self {
@@ -229,7 +230,7 @@ impl RaftPeer {
             elections_stopped: false,
             timer: None,
             timer_due: Duration::ZERO,
-            introduced: BTreeMap::new(),
+            extra_contacts: BTreeMap::new(),
         }
     }
 
@@ -250,11 +251,11 @@ impl RaftPeer {
     /// Sets the timer for the core's next deadline.
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let idle = Duration::from_millis(IDLE_INTERVAL_MS);
-        let ticking = self.member.as_ref().filter(|_| !self.elections_stopped);
-        let wait = ticking.map_or(idle, |member| {
+        let ticking_member = self.member.as_ref().filter(|_| !self.elections_stopped);
+        let wait = ticking_member.map_or(idle, |member| {
             let wait = member.raft.deadline().saturating_sub(self.clock.now());
-            // Aligning with the node's other timers may fire early. A leader would then need a second tick to send its
-            // heartbeat, so a leader uses the exact time.
+            // `timers::delay` aligns the timer with the node's other timers, so it may fire early. A leader would then
+            // need a second tick to send its heartbeat, so a leader waits the exact time.
             let leads = member.raft.role() == Role::Leader;
             if leads { wait } else { timers::delay(wait) }
         });
@@ -302,7 +303,7 @@ impl Handler<StartRaft> for RaftPeer {
         if self.has_promised_later_epoch(cluster) {
             return false;
         }
-        // The peer that began this epoch also receives this message, but is already in the epoch.
+        // This peer may be in the epoch already, for example because it began the epoch. That is not an error.
         if !self.may_advance_to(cluster) {
             return true;
         }
@@ -360,8 +361,8 @@ impl Handler<PeerIntroduced> for RaftPeer {
             .member
             .as_ref()
             .is_some_and(|member| member.contacts.contains_key(&id));
-        if !is_known && self.introduced.len() < INTRODUCED_MAX {
-            self.introduced.insert(id, contact);
+        if !is_known && self.extra_contacts.len() < EXTRA_CONTACTS_MAX {
+            self.extra_contacts.insert(id, contact);
         }
     }
 }
@@ -374,7 +375,7 @@ impl Handler<ReadIndex> for RaftPeer {
             return Box::pin(async { Err(ProposeError::NotMember) });
         };
         let (answer, receiver) = oneshot::channel();
-        let tag = member.register_request(Pending::Read(answer));
+        let tag = member.register_request(PendingRequest::Read(answer));
         self.step_soon(Input::Read(tag), ctx);
         Box::pin(async move { receiver.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
@@ -392,7 +393,7 @@ impl Handler<Reconfigure> for RaftPeer {
             return Box::pin(async { Err(Rejected::NotLeader { leader: None }) });
         };
         let (answer, receiver) = oneshot::channel();
-        let tag = member.register_request(Pending::Reconfigure(answer));
+        let tag = member.register_request(PendingRequest::Reconfigure(answer));
         self.step(Input::Reconfigure(tag, change), ctx);
         Box::pin(async move {
             receiver
@@ -433,7 +434,7 @@ impl Handler<GetHistory> for RaftPeer {
 impl RaftPeer {
     /// Handles the core's output, in the order that the documentation of [`Ready`] requires. The metrics are updated only
     /// at ticks and role changes, which is still more often than they are scraped.
-    fn perform(&mut self, ready: Ready, has_ticked: bool, ctx: &mut Context<Self>) {
+    fn handle_ready(&mut self, ready: Ready, has_ticked: bool, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let Some(member) = &mut self.member else {
             return;
@@ -453,18 +454,18 @@ impl RaftPeer {
             self.quota.count_events(&events);
         }
         for (tag, index) in ready.reads {
-            member.answer_read(tag, index);
+            member.on_read_index(tag, index);
         }
         member.serve_reads();
         let configuration = member.raft.log().configuration();
         let is_reconfigured = *member.configuration != *configuration;
         if is_reconfigured {
             if *member.contacts != configuration.contacts {
-                let before = std::mem::take(&mut member.contacts);
+                let old_contacts = std::mem::take(&mut member.contacts);
                 member.contacts = Arc::new(configuration.contacts.clone());
                 // Removed members must still receive the message about their removal.
-                self.introduced = Arc::unwrap_or_clone(before);
-                (self.introduced).retain(|id, _| !member.contacts.contains_key(id));
+                self.extra_contacts = Arc::unwrap_or_clone(old_contacts);
+                (self.extra_contacts).retain(|id, _| !member.contacts.contains_key(id));
             }
             member.configuration = Arc::new(configuration.clone());
         }
@@ -472,7 +473,7 @@ impl RaftPeer {
             member.raft.allow_idle(all_support_idle(&member.contacts));
         }
         if !ready.messages.is_empty() {
-            let contacts = all_contacts(&member.contacts, &self.introduced);
+            let contacts = all_contacts(&member.contacts, &self.extra_contacts);
             self.listeners.send.do_send(SendEnvelopes {
                 envelopes: ready.messages,
                 contacts,
@@ -553,24 +554,25 @@ fn snapshot_size_error(id: PeerId, message: &raft::Message) -> Option<String> {
     let raft::Message::Chunk(chunk) = message else {
         return None;
     };
-    quota_error(id, chunk.configuration.as_ref()?, chunk.total)
+    oversized_snapshot_error(id, chunk.configuration.as_ref()?, chunk.total)
 }
 
-/// False during an upgrade from a version whose followers expect a heartbeat every 50 ms.
+/// Whether all members understand the Raft message `Idle`, which lets an idle leader send fewer heartbeats. False
+/// during an upgrade from a version whose followers expect a heartbeat every 50 ms.
 fn all_support_idle(contacts: &BTreeMap<PeerId, Bytes>) -> bool {
     let mut contacts = contacts.values().map(|bytes| Contact::decode(bytes));
     contacts.all(|contact| contact.is_ok_and(|contact| contact.supports_idle))
 }
 
-/// The members' contacts, and those of peers that introduced themselves.
+/// Merges the members' contacts with the contacts of peers outside of the configuration.
 fn all_contacts(
     contacts: &Arc<BTreeMap<PeerId, Bytes>>,
-    introduced: &BTreeMap<PeerId, Bytes>,
+    extra_contacts: &BTreeMap<PeerId, Bytes>,
 ) -> Arc<BTreeMap<PeerId, Bytes>> {
-    if introduced.is_empty() {
+    if extra_contacts.is_empty() {
         return contacts.clone();
     }
-    let mut all = introduced.clone();
+    let mut all = extra_contacts.clone();
     all.extend(contacts.iter().map(|(id, contact)| (*id, contact.clone())));
     Arc::new(all)
 }

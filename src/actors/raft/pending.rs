@@ -11,7 +11,7 @@ use crate::store::Outcome;
 
 /// Why a proposal has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lost {
+pub(super) enum NoOutcome {
     /// An entry of another term was applied at the proposal's index, so the proposal was certainly not executed.
     Replaced,
     /// A snapshot that includes the proposal's index was installed, so the proposal may have been executed.
@@ -27,32 +27,33 @@ pub(super) struct PendingProposals {
 }
 
 impl PendingProposals {
-    /// Lets a caller wait for the entry of this index and term.
+    /// Registers a caller that waits for the entry with this index and term.
     pub(super) fn wait(&mut self, index: Index, term: Term, answer: ReplySender) {
-        if let Some((_, older)) = self.waiting.insert(index, (term, answer)) {
+        if let Some((_, older_caller)) = self.waiting.insert(index, (term, answer)) {
             // This peer has written the same index again in a later term, so the older entry was never committed.
-            let _ = older.send(Err(Lost::Replaced.into()));
+            let _ = older_caller.send(Err(NoOutcome::Replaced.into()));
         }
     }
 
-    /// An entry was applied; `outcome` is `None` for entries that are not commands.
+    /// Answers the caller that waits for this applied entry, if there is one. `outcome` is `None` for entries that are
+    /// not commands.
     pub(super) fn on_applied(&mut self, index: Index, term: Term, outcome: Option<Outcome>) {
-        let Some((expected, answer)) = self.waiting.remove(&index) else {
+        let Some((expected_term, answer)) = self.waiting.remove(&index) else {
             return;
         };
         let result = match outcome {
-            Some(outcome) if expected == term => Ok(outcome),
-            _ => Err(Lost::Replaced.into()),
+            Some(outcome) if expected_term == term => Ok(outcome),
+            _ => Err(NoOutcome::Replaced.into()),
         };
         // The caller may have given up.
         let _ = answer.send(result);
     }
 
-    /// A snapshot replaced everything up to and including `index`.
-    pub(super) fn skip_to(&mut self, index: Index) {
+    /// Fails the callers of all entries up to and including `index`, because a snapshot has replaced these entries.
+    pub(super) fn on_snapshot_installed(&mut self, index: Index) {
         let later = self.waiting.split_off(&(index + 1));
         for (_, (_, answer)) in std::mem::replace(&mut self.waiting, later) {
-            let _ = answer.send(Err(Lost::Unknown.into()));
+            let _ = answer.send(Err(NoOutcome::Unknown.into()));
         }
     }
 }
@@ -95,7 +96,7 @@ mod tests {
     fn a_snapshot_fails_the_callers_up_to_its_index_and_later_callers_keep_waiting() {
         let mut pending = PendingProposals::default();
         let (mut early, mut late) = (waiter(&mut pending, 5, 2), waiter(&mut pending, 9, 2));
-        pending.skip_to(7);
+        pending.on_snapshot_installed(7);
         assert_eq!(early.try_recv(), Ok(Err(ProposeError::Unknown)));
         assert!(late.try_recv().is_err());
     }

@@ -11,13 +11,13 @@ use crate::store::{Operation, Store};
 pub struct StartEpoch {
     /// The cluster and the epoch that begins.
     pub cluster: ClusterId,
-    /// Its first configuration.
+    /// The first configuration of the new epoch.
     pub configuration: Configuration,
     /// The state from the archive.
     pub store: Store,
     /// The log begins after this index.
     pub index: Index,
-    /// The epoch's terms are higher than this one.
+    /// All terms of the new epoch are higher than this term.
     pub term: Term,
     /// The writes that store a description of this restore in the new epoch's state.
     pub record: Vec<Operation>,

@@ -4,7 +4,7 @@
 //! The leader checks a write before it is replicated. Writes that are waiting for replication at that moment are not
 //! counted. Such writes total at most 16 MiB (`raft::Config::uncommitted_bytes_max`), and the default quota leaves
 //! enough memory for them.
-//! `leader/state_alarm.rs` writes the log lines and Events.
+//! `leader/state_alarm.rs` warns about a full state, in the log and with Events.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use crate::actors::protocol::commit::{EVENTS_MAX, Refused};
 use crate::actors::protocol::wire::Contact;
 use crate::env::machine::Machine;
 use crate::raft::{Configuration, PeerId};
-use crate::resource::rbac::REVOKED;
+use crate::resource::rbac::REVOKED_KEY;
 use crate::store::{Event, Operation, RECORD_BYTES, Transaction, View};
 
 use pressure::{MemoryMonitor, MemoryPressure};
@@ -26,9 +26,9 @@ use pressure::{MemoryMonitor, MemoryPressure};
 mod pressure;
 
 /// By default, the state may take 1/12 of a machine's memory. If the state consists only of pods, a leader needs 7.8
-/// times the size of the state, which is then two thirds of the memory. The leader needs that much because it also keeps
-/// a decoded copy of each pod, and an encoded copy of the state while it sends a snapshot. `tests/cache_memory.rs`
-/// prints the measured factors.
+/// times the size of the state. For a full state, that is two thirds of the memory. The leader needs that much because
+/// it also keeps a decoded copy of each pod, and an encoded copy of the state while it sends a snapshot.
+/// `tests/cache_memory.rs` prints the measured factors.
 const MEMORY_DIVISOR: u64 = 12;
 /// The largest default quota, in bytes. It is etcd's default. Larger states have not been tested.
 const DEFAULT_BYTES_MAX: u64 = 2 << 30;
@@ -37,15 +37,16 @@ pub const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
 /// Writes that keep the cluster running may exceed the quota by 1/16. This extra space is called the reserve.
 const RESERVE_DIVISOR: u64 = 16;
-/// A write may use the reserve only if it adds at most this many bytes. The status of a pod with ten containers has
-/// 4 KiB.
-const UPKEEP_BYTES_MAX: i64 = 8 << 10;
+/// A write may use the reserve only if it adds at most this many bytes. For comparison, the status of a pod with ten
+/// containers takes 4 KiB.
+const RESERVE_WRITE_BYTES_MAX: i64 = 8 << 10;
 /// The key prefixes of Nodes and their leases. If these cannot be written, the cluster considers its machines lost.
 const VITAL_PREFIXES: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
 
 const EVENTS_PREFIX: &str = "events/";
 /// Events that warn about a full state are attached to this Namespace object, so their names start with this name.
 pub(crate) const ALARM_NAMESPACE: &str = "kube-system";
+
 /// The quota of a node that was started without `--state-quota`. `memory_bytes` is the process's memory limit.
 pub fn default_quota(memory_bytes: u64) -> u64 {
     (memory_bytes / MEMORY_DIVISOR).clamp(QUOTA_BYTES_MIN, DEFAULT_BYTES_MAX)
@@ -61,7 +62,9 @@ pub(crate) struct SmallestQuota {
 impl SmallestQuota {
     /// Finds the member with the smallest quota; `None` if no member has a quota.
     pub(crate) fn of(contacts: &BTreeMap<PeerId, Bytes>) -> Option<Self> {
-        let contacts = contacts.values().filter_map(|c| Contact::decode(c).ok());
+        let contacts = contacts
+            .values()
+            .filter_map(|raw| Contact::decode(raw).ok());
         let quotas = contacts.filter(|contact| contact.state_quota > 0);
         let smallest = quotas.min_by_key(|contact| contact.state_quota)?;
         Some(Self {
@@ -73,7 +76,11 @@ impl SmallestQuota {
 
 /// Returns the error to log when a node starts to receive a snapshot that exceeds the node's quota. `bytes` is the size
 /// of the snapshot. The error is logged at the start of the transfer, because the kernel may soon kill the process.
-pub(super) fn quota_error(id: PeerId, configuration: &Configuration, bytes: u64) -> Option<String> {
+pub(super) fn oversized_snapshot_error(
+    id: PeerId,
+    configuration: &Configuration,
+    bytes: u64,
+) -> Option<String> {
     let own = Contact::decode(configuration.contacts.get(&id)?).ok()?;
     let quota = own.state_quota;
     (0 < quota && quota < bytes).then(|| {
@@ -88,20 +95,21 @@ pub(super) fn quota_error(id: PeerId, configuration: &Configuration, bytes: u64)
 
 /// Decides which writes fit.
 ///
-/// Invariants: `smallest` is computed from `contacts`. `events` is the number of Events in the newest state seen.
+/// Invariants: `smallest` is computed from `contacts`. `event_count` is the number of Kubernetes Events in the newest
+/// state.
 #[derive(Default)]
 pub(super) struct StateQuota {
     contacts: Arc<BTreeMap<PeerId, Bytes>>,
     smallest: Option<SmallestQuota>,
-    events: usize,
-    pressure: MemoryMonitor,
+    event_count: usize,
+    memory: MemoryMonitor,
 }
 
 impl StateQuota {
     /// Sets how many bytes of memory this process may use.
     pub(super) fn with_memory_limit(self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
-        let pressure = MemoryMonitor::of(machine, memory_bytes);
-        Self { pressure, ..self }
+        let memory = MemoryMonitor::new(machine, memory_bytes);
+        Self { memory, ..self }
     }
 
     /// Updates the smallest quota from the members' contacts. Does nothing if they have not changed.
@@ -117,46 +125,48 @@ impl StateQuota {
         self.smallest.as_ref()
     }
 
-    /// Counts the Events in these changes of the state.
+    /// Updates the number of Kubernetes Events. `changes` are changes of the store (the type [`Event`]).
     pub(super) fn count_events(&mut self, changes: &[Event]) {
         for change in changes.iter().filter(|c| c.key.starts_with(EVENTS_PREFIX)) {
             match (&change.previous, &change.current) {
-                (None, Some(_)) => self.events += 1,
-                (Some(_), None) => self.events = self.events.saturating_sub(1),
+                (None, Some(_)) => self.event_count += 1,
+                (Some(_), None) => self.event_count = self.event_count.saturating_sub(1),
                 _ => {}
             }
         }
     }
 
-    /// Counts the Events in a state that replaces the previous one.
+    /// Counts the Kubernetes Events again, after the whole state was replaced.
     pub(super) fn recount_events(&mut self, view: &View) {
-        self.events = view.range(EVENTS_PREFIX).count();
+        self.event_count = view.range(EVENTS_PREFIX).count();
     }
 
     /// Checks whether a transaction fits into the state. Deletions and transactions that shrink the state always fit.
     pub(super) fn admit(&mut self, view: &View, transaction: &Transaction) -> Result<(), Refused> {
         let operations = &transaction.operations;
-        if self.events >= EVENTS_MAX && operations.iter().any(|put| adds_event(view, put)) {
+        if self.event_count >= EVENTS_MAX && operations.iter().any(|op| adds_event(view, op)) {
             return Err(Refused::TooManyEvents);
         }
         let Some(SmallestQuota { node, quota }) = &self.smallest else {
             return Ok(());
         };
         let used = view.memory_bytes();
-        let size = operations.iter().map(size).sum();
-        let memory = self.pressure.record_write(size);
+        let size = operations.iter().map(max_growth).sum();
+        let memory_check = self.memory.record_write(size);
         // The fast path, which nearly all writes take. It needs no lookups.
-        if memory.is_ok() && used + size <= *quota {
+        if memory_check.is_ok() && used + size <= *quota {
             return Ok(());
         }
-        let growth: i64 = operations.iter().map(|op| view.growth(op)).sum();
+        let growth: i64 = operations.iter().map(|op| view.memory_growth(op)).sum();
         let fits = |reserve: u64| used.saturating_add_signed(growth) <= quota + reserve;
         if growth <= 0 {
             return Ok(());
         }
         let priority = operations.iter().map(|op| priority(view, op)).min();
         let priority = priority.unwrap_or(Priority::Optional);
-        if let (Priority::Optional, Err(MemoryPressure { resident, limit })) = (priority, memory) {
+        if priority == Priority::Optional
+            && let Err(MemoryPressure { resident, limit }) = memory_check
+        {
             return Err(Refused::NoMemory { resident, limit });
         }
         let allowed = match priority {
@@ -184,7 +194,7 @@ enum Priority {
     Upkeep,
     /// Nodes need the write to count as alive. The write may use all of the reserve.
     Vital,
-    /// The write frees space, now or later. It is always accepted.
+    /// The write frees space now or later, or revokes a worker. It is always accepted.
     Removal,
 }
 
@@ -192,20 +202,20 @@ fn priority(view: &View, operation: &Operation) -> Priority {
     let Operation::Put { key, value } = operation else {
         return Priority::Removal;
     };
-    let before = view.get(key);
-    let growth = view.growth(operation);
+    let old_record = view.get(key);
+    let growth = view.memory_growth(operation);
     // An object is marked for deletion only once, and the mark has a bounded size, so such writes add a bounded amount.
-    let starts_deletion = |before: &Bytes| !is_terminating(before) && is_terminating(value);
+    let starts_deletion = |old_value: &Bytes| !is_terminating(old_value) && is_terminating(value);
     if growth <= 0 {
         Priority::Removal
-    } else if growth > UPKEEP_BYTES_MAX {
+    } else if growth > RESERVE_WRITE_BYTES_MAX {
         Priority::Optional
-    } else if key == REVOKED || before.is_some_and(|before| starts_deletion(&before.value)) {
+    } else if key == REVOKED_KEY || old_record.is_some_and(|old| starts_deletion(&old.value)) {
         // A worker that has filled the state must not be able to block its own revocation.
         Priority::Removal
     } else if VITAL_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
         Priority::Vital
-    } else if before.is_some()
+    } else if old_record.is_some()
         || key.starts_with(&format!("{EVENTS_PREFIX}default/{ALARM_NAMESPACE}."))
     {
         Priority::Upkeep
@@ -215,7 +225,7 @@ fn priority(view: &View, operation: &Operation) -> Priority {
 }
 
 /// The maximum number of bytes that an operation can add.
-fn size(operation: &Operation) -> u64 {
+fn max_growth(operation: &Operation) -> u64 {
     match operation {
         Operation::Put { value, .. } => value.len() as u64 + RECORD_BYTES,
         Operation::Delete { .. } => 0,

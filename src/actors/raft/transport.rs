@@ -1,4 +1,4 @@
-//! [`Peers`] sends Raft envelopes to other peers. It has one outgoing connection per peer, and dials when there is
+//! [`RaftTransport`] sends Raft envelopes to other peers. It has one outgoing connection per peer, and dials when there is
 //! something to send.
 //!
 //! Raft tolerates lost envelopes, so nothing is queued beyond the connection's own bounded buffer. If a connection is
@@ -21,7 +21,7 @@ use crate::env::entropy::Entropy;
 use crate::env::frames::{Backoff, Inbox, Outbox, SendError};
 use crate::env::network::Network;
 use crate::raft::{Envelope, PeerId};
-use commit_notices::{NOTICE_DELAY_MS, Notices};
+use commit_notices::{DelayedNotices, NOTICE_DELAY_MS};
 
 /// The longest delay between two attempts to dial. It is short, so that a leader reaches its peers soon after a network
 /// partition ends.
@@ -30,8 +30,8 @@ const DIAL_DELAY_MS_MAX: u64 = 400;
 /// A connection to one peer.
 struct Link {
     address: String,
-    /// The number of this link. It is used to ignore late messages from an earlier link to the same peer.
-    attempt: u64,
+    /// Identifies this link, so that late messages from an earlier link to the same peer can be ignored.
+    link_id: u64,
     state: State,
     backoff: Backoff,
 }
@@ -49,16 +49,16 @@ enum State {
 }
 
 /// The actor that owns the connections to other peers.
-pub struct Peers {
-    own: PeerIntroduction,
+pub struct RaftTransport {
+    introduction: PeerIntroduction,
     network: Rc<dyn Network>,
     entropy: Entropy,
-    gone: Recipient<PeerGone>,
+    raft_peer: Recipient<PeerGone>,
     links: BTreeMap<PeerId, Link>,
-    attempts: u64,
+    last_link_id: u64,
     /// Delayed messages that only carry a new commit index. While there are such notices, one timer is set to send them.
     /// The timer is not cancelled when the notices become unnecessary. Otherwise every write would set a new timer.
-    notices: Notices,
+    notices: DelayedNotices,
     is_notice_timer_set: bool,
 }
 
@@ -67,49 +67,52 @@ pub struct Peers {
 #[rtype(result = "()")]
 struct Disconnected {
     peer: PeerId,
-    attempt: u64,
-    gone: bool,
+    link_id: u64,
+    /// Whether the connection was reset, which shows that the remote process is gone.
+    is_gone: bool,
 }
 
-impl Peers {
-    /// No peer is connected yet.
+impl RaftTransport {
+    /// Creates the actor without connections. `introduction` describes this node to the peers that it dials.
     pub fn new(
-        own: PeerIntroduction,
+        introduction: PeerIntroduction,
         network: Rc<dyn Network>,
         entropy: Entropy,
-        gone: Recipient<PeerGone>,
+        raft_peer: Recipient<PeerGone>,
     ) -> Self {
         Self {
-            own,
+            introduction,
             network,
             entropy,
-            gone,
+            raft_peer,
             links: BTreeMap::new(),
-            attempts: 0,
-            notices: Notices::default(),
+            last_link_id: 0,
+            notices: DelayedNotices::default(),
             is_notice_timer_set: false,
         }
     }
 
-    fn dial(&mut self, peer: PeerId, attempt: u64, address: String, ctx: &mut Context<Self>) {
-        let (network, own) = (self.network.clone(), self.own.clone());
-        let dialling = async move { dial(network.as_ref(), &address, Some(own)).await };
+    fn dial(&mut self, peer: PeerId, link_id: u64, address: String, ctx: &mut Context<Self>) {
+        let (network, introduction) = (self.network.clone(), self.introduction.clone());
+        let dialling = async move { dial(network.as_ref(), &address, Some(introduction)).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
         ctx.spawn(
             dialling
                 .into_actor(self)
-                .map(move |result, peers, ctx| peers.on_dialled(peer, attempt, result, ctx)),
+                .map(move |result, transport, ctx| {
+                    transport.on_dialled(peer, link_id, result, ctx)
+                }),
         );
     }
 
     fn on_dialled(
         &mut self,
         peer: PeerId,
-        attempt: u64,
+        link_id: u64,
         result: Result<Connection, DialError>,
         ctx: &mut Context<Self>,
     ) {
-        let Some(link) = self.link(peer, attempt) else {
+        let Some(link) = self.link(peer, link_id) else {
             return;
         };
         match result {
@@ -121,37 +124,37 @@ impl Peers {
                     transmit(peer, outbox, latest);
                 }
                 ctx.spawn(
-                    wait_for_disconnect(inbox, peer, attempt, ctx.address()).into_actor(self),
+                    wait_for_disconnect(inbox, peer, link_id, ctx.address()).into_actor(self),
                 );
             }
             Err(error) => {
                 tracing::debug!(%peer, %error, "cannot reach a peer");
                 if error.is_gone() {
-                    self.gone.do_send(PeerGone(peer));
+                    self.raft_peer.do_send(PeerGone(peer));
                 }
-                self.back_off(peer, attempt, ctx);
+                self.back_off(peer, link_id, ctx);
             }
         }
     }
 
-    fn link(&mut self, peer: PeerId, attempt: u64) -> Option<&mut Link> {
+    fn link(&mut self, peer: PeerId, link_id: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&peer);
-        link.filter(|link| link.attempt == attempt)
+        link.filter(|link| link.link_id == link_id)
     }
 
-    /// Pauses before the next attempt, a little longer each time.
-    fn back_off(&mut self, peer: PeerId, attempt: u64, ctx: &mut Context<Self>) {
+    /// Pauses before the next attempt to dial. The pause grows with each failure.
+    fn back_off(&mut self, peer: PeerId, link_id: u64, ctx: &mut Context<Self>) {
         let mut entropy = self.entropy.clone();
-        let Some(link) = self.link(peer, attempt) else {
+        let Some(link) = self.link(peer, link_id) else {
             return;
         };
         link.state = State::BackingOff;
         let delay = link
             .backoff
-            .wait(&mut entropy)
+            .next_delay(&mut entropy)
             .min(Duration::from_millis(DIAL_DELAY_MS_MAX));
-        ctx.run_later(delay, move |peers, _| {
-            if let Some(link) = peers.link(peer, attempt) {
+        ctx.run_later(delay, move |transport, _| {
+            if let Some(link) = transport.link(peer, link_id) {
                 link.state = State::Idle;
             }
         });
@@ -174,10 +177,10 @@ impl Peers {
             Entry::Occupied(link) => Ok(link.into_mut()),
             Entry::Vacant(vacant) => {
                 let address = Contact::decode(contact)?.address;
-                self.attempts += 1;
+                self.last_link_id += 1;
                 Ok(vacant.insert(Link {
                     address,
-                    attempt: self.attempts,
+                    link_id: self.last_link_id,
                     state: State::Idle,
                     backoff: Backoff::default(),
                 }))
@@ -202,14 +205,14 @@ impl Peers {
             State::BackingOff => {}
             State::Idle => {
                 link.state = State::Connecting { latest: envelopes };
-                let (attempt, address) = (link.attempt, link.address.clone());
-                self.dial(peer, attempt, address, ctx);
+                let (link_id, address) = (link.link_id, link.address.clone());
+                self.dial(peer, link_id, address, ctx);
             }
         }
     }
 }
 
-impl Actor for Peers {
+impl Actor for RaftTransport {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -217,7 +220,7 @@ impl Actor for Peers {
     }
 }
 
-impl Handler<SendEnvelopes> for Peers {
+impl Handler<SendEnvelopes> for RaftTransport {
     type Result = ();
 
     fn handle(
@@ -247,8 +250,8 @@ impl Handler<SendEnvelopes> for Peers {
             self.send(peer, contact, envelopes, ctx);
         }
         if !self.notices.is_empty() && !std::mem::replace(&mut self.is_notice_timer_set, true) {
-            ctx.run_later(Duration::from_millis(NOTICE_DELAY_MS), |peers, _| {
-                peers.send_notices();
+            ctx.run_later(Duration::from_millis(NOTICE_DELAY_MS), |transport, _| {
+                transport.send_notices();
             });
         }
     }
@@ -276,39 +279,39 @@ fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>
 async fn wait_for_disconnect(
     mut inbox: Inbox<FromListener>,
     peer: PeerId,
-    attempt: u64,
-    peers: Addr<Peers>,
+    link_id: u64,
+    transport: Addr<RaftTransport>,
 ) {
-    let gone = loop {
+    let is_gone = loop {
         match inbox.next().await {
             Some(Ok(_)) => {}
             Some(Err(error)) => break error.is_gone(),
             None => break false,
         }
     };
-    peers.do_send(Disconnected {
+    transport.do_send(Disconnected {
         peer,
-        attempt,
-        gone,
+        link_id,
+        is_gone,
     });
 }
 
-impl Handler<Disconnected> for Peers {
+impl Handler<Disconnected> for RaftTransport {
     type Result = ();
 
     fn handle(
         &mut self,
         Disconnected {
             peer,
-            attempt,
-            gone,
+            link_id,
+            is_gone,
         }: Disconnected,
         ctx: &mut Self::Context,
     ) {
-        if gone {
-            self.gone.do_send(PeerGone(peer));
+        if is_gone {
+            self.raft_peer.do_send(PeerGone(peer));
         }
-        self.back_off(peer, attempt, ctx);
+        self.back_off(peer, link_id, ctx);
     }
 }
 
@@ -319,7 +322,7 @@ mod tests {
     use super::*;
     use crate::actors::protocol::dial::greet;
     use crate::actors::testing::host::contact;
-    use crate::actors::testing::network::Wires;
+    use crate::actors::testing::network::TestNet;
     use crate::env::frames;
     use crate::raft::{ClusterId, Entry, Message, Payload};
 
@@ -350,12 +353,12 @@ mod tests {
 
     #[actix::test]
     async fn envelopes_that_do_not_fit_into_one_frame_are_sent_separately() {
-        let network = Wires::default().network();
+        let network = TestNet::default().network();
         let mut listener = network.listen("[::1]:1").await.unwrap();
         let stream = network.connect("[::1]:1").await.unwrap();
-        let (outbox, _near_inbox) = frames::open::<_, FromListener>(stream);
+        let (outbox, _sender_inbox) = frames::open::<_, FromListener>(stream);
         let (stream, _) = listener.accept().await.unwrap();
-        let (_far_outbox, mut inbox) = frames::open::<FromListener, FromDialler>(stream);
+        let (_receiver_outbox, mut inbox) = frames::open::<FromListener, FromDialler>(stream);
         let sent = [envelope(LARGE_BYTES), envelope(LARGE_BYTES), envelope(1)];
         transmit(PeerId(2), &outbox, sent.to_vec());
         let mut received = Vec::new();
@@ -368,34 +371,35 @@ mod tests {
         assert!(received == sent);
     }
 
-    struct NoPeerIsGone;
+    struct PanicIfPeerGone;
 
-    impl Actor for NoPeerIsGone {
+    impl Actor for PanicIfPeerGone {
         type Context = Context<Self>;
     }
 
-    impl Handler<PeerGone> for NoPeerIsGone {
+    impl Handler<PeerGone> for PanicIfPeerGone {
         type Result = ();
 
-        fn handle(&mut self, gone: PeerGone, _: &mut Self::Context) {
-            panic!("{gone:?}");
+        fn handle(&mut self, message: PeerGone, _: &mut Self::Context) {
+            panic!("{message:?}");
         }
     }
 
     #[actix::test]
     async fn a_commit_notice_is_sent_by_itself_if_no_append_follows() {
-        let network = Wires::default().network();
+        let network = TestNet::default().network();
         let to = contact(2);
         let mut listener = network.listen(&to.address).await.unwrap();
-        let own = PeerIntroduction {
+        let introduction = PeerIntroduction {
             id: PeerId(1),
             contact: contact(1).encode(),
         };
-        let gone = NoPeerIsGone.start().recipient();
-        let peers = Peers::new(own, network, Entropy::from_seed(1), gone).start();
+        let raft_peer = PanicIfPeerGone.start().recipient();
+        let transport =
+            RaftTransport::new(introduction, network, Entropy::from_seed(1), raft_peer).start();
         let contacts = Arc::new(BTreeMap::from([(PeerId(2), to.encode())]));
         let send = |envelope| {
-            peers.do_send(SendEnvelopes {
+            transport.do_send(SendEnvelopes {
                 envelopes: vec![envelope],
                 contacts: contacts.clone(),
             });

@@ -6,8 +6,8 @@
 //! and in the archive's node list. Each of these nodes must report that it has no leader, or must be proven dead. If two
 //! recoveries compete, the first one to claim the epoch in the archive wins.
 //!
-//! One risk remains. A node is not checked if it registered after this node was cut off, and the leader could not write
-//! a new node list to the archive afterwards.
+//! One risk remains. Suppose that a node registered after this node was cut off, and that the leader then failed to
+//! write a new node list to the archive. That node is not checked.
 //!
 //! If a proof is missing, the check is repeated later. Only the winner acts, so that survivors do not compete for
 //! promises.
@@ -22,11 +22,11 @@ use super::{
     ARCHIVE_TIMEOUT_MS, Dependencies, Recover, RecoveryAnswers, RecoveryCoordinator,
     archive_timeout, conflict,
 };
-use crate::actors::archive::Listed;
+use crate::actors::archive::ListedNode;
 use crate::actors::membership::cloud;
 use crate::actors::periodic::every;
 use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::registration::nodes;
+use crate::actors::protocol::registration::registered_nodes;
 use crate::actors::raft::peer::recovery::GetRaftSummary;
 use crate::raft::RecoveryRefused;
 use crate::resource::Status;
@@ -43,7 +43,7 @@ pub(super) struct AutoRecovery {
     leaderless_since: Option<Instant>,
     /// Whether an attempt is under way.
     is_running: bool,
-    /// Why the last attempt did nothing.
+    /// Why the last attempt failed; "" if it succeeded.
     last_error: String,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct AutoRecovery {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct LeaderCheck {
-    leaderless: bool,
+    is_leaderless: bool,
 }
 
 /// An attempt has ended.
@@ -67,12 +67,12 @@ impl RecoveryCoordinator {
             ctx,
             Duration::from_millis(CHECK_INTERVAL_MS),
             move |_, ctx| {
-                let (peer, me) = (peer.clone(), ctx.address());
+                let (peer, own_address) = (peer.clone(), ctx.address());
                 actix::spawn(async move {
                     // No answer means that the node is stopping.
                     if let Ok(summary) = peer.send(GetRaftSummary).await {
-                        let leaderless = summary.is_some_and(|summary| !summary.hears_leader);
-                        me.do_send(LeaderCheck { leaderless });
+                        let is_leaderless = summary.is_some_and(|summary| !summary.hears_leader);
+                        own_address.do_send(LeaderCheck { is_leaderless });
                     }
                 });
             },
@@ -83,8 +83,8 @@ impl RecoveryCoordinator {
 impl Handler<LeaderCheck> for RecoveryCoordinator {
     type Result = ();
 
-    fn handle(&mut self, LeaderCheck { leaderless }: LeaderCheck, ctx: &mut Self::Context) {
-        if !leaderless {
+    fn handle(&mut self, LeaderCheck { is_leaderless }: LeaderCheck, ctx: &mut Self::Context) {
+        if !is_leaderless {
             self.auto.leaderless_since = None;
             return;
         }
@@ -93,10 +93,10 @@ impl Handler<LeaderCheck> for RecoveryCoordinator {
         if is_too_early || std::mem::replace(&mut self.auto.is_running, true) {
             return;
         }
-        let (own_name, me) = (self.deps.contact.name.clone(), ctx.address());
+        let (own_name, own_address) = (self.deps.contact.name.clone(), ctx.address());
         actix::spawn(async move {
-            let result = try_auto_recovery(&me, &own_name).await;
-            me.do_send(AttemptEnded(result));
+            let result = try_auto_recovery(&own_address, &own_name).await;
+            own_address.do_send(AttemptEnded(result));
         });
     }
 }
@@ -119,16 +119,16 @@ impl Handler<AttemptEnded> for RecoveryCoordinator {
 }
 
 impl Dependencies {
-    /// All nodes that this node's state or the archive's newest node list names, by incarnation.
-    pub(super) async fn known_nodes(&self) -> Result<BTreeMap<String, Listed>, Status> {
+    /// All nodes in this node's state and in the archive's newest node list, by incarnation.
+    pub(super) async fn known_nodes(&self) -> Result<BTreeMap<String, ListedNode>, Status> {
         let no_archive = || conflict("--auto-recover needs --snapshots");
         let archive_owner = self.archive_owner.as_ref().ok_or_else(no_archive)?;
-        let known = self.known.borrow().clone();
+        let cluster_view = self.cluster_view.borrow().clone();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
-        let known = known.ok_or_else(no_replica)?;
+        let cluster_view = cluster_view.ok_or_else(no_replica)?;
         let request = archive_owner
             .archive
-            .newest_node_list(known.soft_state.cluster.id);
+            .newest_node_list(cluster_view.soft_state.cluster.id);
         let node_list = timeout(Duration::from_millis(ARCHIVE_TIMEOUT_MS), request).await;
         let node_list = node_list.map_err(archive_timeout)?;
         let node_list = node_list.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -136,7 +136,7 @@ impl Dependencies {
             .into_iter()
             .flat_map(|node_list| node_list.nodes)
             .collect();
-        let registered = nodes(&known.view);
+        let registered = registered_nodes(&cluster_view.view);
         known_nodes.extend(registered.map(|(_, id, contact)| (id.to_string(), contact.into())));
         Ok(known_nodes)
     }
@@ -145,7 +145,7 @@ impl Dependencies {
     /// or if the cloud reports its machine as gone.
     pub(super) async fn ensure_dead(
         &self,
-        mut silent: BTreeMap<String, Listed>,
+        mut silent: BTreeMap<String, ListedNode>,
         answers: &RecoveryAnswers,
     ) -> Result<(), Status> {
         silent.retain(|_, node| {
@@ -167,7 +167,7 @@ impl Dependencies {
 
 /// Requests a recovery plan without declaring any node dead. Confirms the plan if this node is the winner.
 async fn try_auto_recovery(
-    recoverer: &Addr<RecoveryCoordinator>,
+    coordinator: &Addr<RecoveryCoordinator>,
     own_name: &str,
 ) -> Result<(), String> {
     let recover = async |confirm| {
@@ -176,7 +176,7 @@ async fn try_auto_recovery(
             unattended: true,
             ..Recover::default()
         };
-        let reply = recoverer.send(request).await.map_err(|_| stopping());
+        let reply = coordinator.send(request).await.map_err(|_| stopping());
         reply.flatten().map_err(|status| status.message)
     };
     let plan = recover(None).await?;

@@ -1,4 +1,4 @@
-//! [`ImageDesk`] handles nodes' requests about pushed images.
+//! [`ImageService`] handles nodes' requests about pushed images.
 //!
 //! Each image name is stored as a ConfigMap in `kube-system`. So names are included in backups, and `kubectl` can list
 //! and delete them.
@@ -13,9 +13,9 @@ use tokio::sync::watch;
 
 use super::{not_found, with_blobs};
 use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::images::{ImageAnswer, ImageCall, PIECE_BYTES, PushedImage};
-use crate::actors::protocol::messages::{Consistency, Read, Submit};
-use crate::actors::protocol::registration::registered;
+use crate::actors::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
+use crate::actors::protocol::messages::{Consistency, GetView, Submit};
+use crate::actors::protocol::registration::read_registration;
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::resource::{ResourceName, Status, Verb, Writer};
 use crate::store::{Record, View};
@@ -24,7 +24,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:registry",
 };
 /// The key prefix of the ConfigMaps that store image names. The rest of the key is the hash of the image's name.
-pub(super) const PREFIX: &str = "configmaps/kube-system/kagero-image-";
+pub(super) const IMAGE_KEY_PREFIX: &str = "configmaps/kube-system/kagero-image-";
 const LABEL: &str = "kagero.dev/pushed-image";
 /// The maximum number of image names in a cluster. Each blob lookup scans all names, on the thread that also runs Raft.
 const NAMES_MAX: usize = 2_000;
@@ -36,24 +36,28 @@ const HOLDERS_MAX: usize = 12;
 
 /// Serves the image names and the blobs that this node has.
 #[derive(Clone)]
-pub struct ImageDesk {
+pub struct ImageService {
     /// This node's blobs; `None` without `--registry-port`.
     pub blobs: Option<Blobs>,
     /// The cluster view, which lists the voters.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Reads image names.
-    pub read: Recipient<Read>,
+    pub store_reader: Recipient<GetView>,
     /// Writes image names.
     pub submit: Recipient<Submit>,
 }
 
-impl ImageDesk {
+impl ImageService {
     /// Handles a request from another node or from this one.
     pub async fn answer(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
         match call {
             ImageCall::Name(image) => self.store_name(image).await.map(ImageAnswer::Named),
             ImageCall::Resolve(name) => {
-                let image = self.view().await?.get(&key(&name)).and_then(decode);
+                let image = self
+                    .view()
+                    .await?
+                    .get(&image_key(&name))
+                    .and_then(decode_image);
                 let image = image
                     .ok_or_else(|| not_found(format!("{name} was not pushed to this cluster")))?;
                 Ok(ImageAnswer::Named(image.digest))
@@ -65,16 +69,21 @@ impl ImageDesk {
                 let blobs = self.blobs.as_ref();
                 let blobs = blobs
                     .ok_or_else(|| not_found("this node has no --registry-port".to_owned()))?;
-                let read = with_blobs(blobs, move |blobs| blobs.read(&digest, offset, PIECE_BYTES));
+                let read = with_blobs(blobs, move |blobs| {
+                    blobs.read(&digest, offset, BLOB_CHUNK_BYTES)
+                });
                 read.await
-                    .map(|(size, piece)| ImageAnswer::Piece(size, piece.into()))
+                    .map(|(size, chunk)| ImageAnswer::Piece(size, chunk.into()))
             }
         }
     }
 
     /// A view that includes every completed push, because a pod may be created right after a push.
     async fn view(&self) -> Result<View, Status> {
-        let view = self.read.send(Read(Consistency::Linearizable)).await;
+        let view = self
+            .store_reader
+            .send(GetView(Consistency::Linearizable))
+            .await;
         view.map_err(|_| stopping())?
     }
 
@@ -84,21 +93,21 @@ impl ImageDesk {
             match self.write_name(&image).await {
                 // The ConfigMap was created, changed or deleted meanwhile.
                 Err(status) if matches!(status.code, 404 | 409) => {}
-                written => return written,
+                result => return result,
             }
         }
         self.write_name(&image).await
     }
 
     async fn write_name(&self, image: &PushedImage) -> Result<Digest, Status> {
-        let (view, key) = (self.view().await?, key(&image.image));
+        let (view, key) = (self.view().await?, image_key(&image.image));
         let name = key.rsplit('/').next();
         let metadata = json!({"name": name, "labels": {LABEL: "true"}});
         let object =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": image});
         let (name, verb) = if view.get(&key).is_some() {
             (name, Verb::Update(object))
-        } else if view.range(PREFIX).count() < NAMES_MAX {
+        } else if view.range(IMAGE_KEY_PREFIX).count() < NAMES_MAX {
             (None, Verb::Create(object))
         } else {
             let text = format!(
@@ -124,7 +133,7 @@ impl ImageDesk {
     /// nodes that the blob was pushed to. Last are the other members, which may have been voters earlier.
     fn holders(&self, view: &View, digest: &Digest) -> Result<Vec<String>, Status> {
         let finder = memmem::Finder::new(digest.as_str());
-        let records = view.range(PREFIX).map(|(_, record)| record);
+        let records = view.range(IMAGE_KEY_PREFIX).map(|(_, record)| record);
         let mut records: Vec<_> = records
             .filter(|record| finder.find(&record.value).is_some())
             .collect();
@@ -137,16 +146,16 @@ impl ImageDesk {
             .rev()
             .take(HOLDERS_MAX)
             .filter_map(|record| {
-                let node = view.get(&format!("nodes//{}", decode(record)?.node))?;
+                let node = view.get(&format!("nodes//{}", decode_image(record)?.node))?;
                 let node: Node = serde_json::from_slice(&node.value).ok()?;
-                Some(registered(&node)?.1)
+                Some(read_registration(&node)?.1)
             });
-        let known = self.known.borrow();
-        let known = known.as_ref().ok_or_else(stopping)?;
-        let voters = known.soft_state.configuration.voters.iter();
-        let voters = voters.filter_map(|id| known.contact(*id));
+        let cluster_view = self.cluster_view.borrow();
+        let cluster_view = cluster_view.as_ref().ok_or_else(stopping)?;
+        let voters = cluster_view.soft_state.configuration.voters.iter();
+        let voters = voters.filter_map(|id| cluster_view.contact(*id));
         let mut holders = Vec::new();
-        for contact in voters.chain(push_targets).chain(known.contacts()) {
+        for contact in voters.chain(push_targets).chain(cluster_view.contacts()) {
             if holders.len() < HOLDERS_MAX && !holders.contains(&contact.address) {
                 holders.push(contact.address);
             }
@@ -155,12 +164,16 @@ impl ImageDesk {
     }
 }
 
-fn key(name: &str) -> String {
-    format!("{PREFIX}{}", &Digest::of(name.as_bytes()).hex()[..32])
+/// The store key of the ConfigMap for an image name.
+fn image_key(name: &str) -> String {
+    format!(
+        "{IMAGE_KEY_PREFIX}{}",
+        &Digest::of(name.as_bytes()).hex()[..32]
+    )
 }
 
 /// The image that a ConfigMap describes.
-pub(super) fn decode(record: &Record) -> Option<PushedImage> {
+pub(super) fn decode_image(record: &Record) -> Option<PushedImage> {
     #[derive(Deserialize)]
     struct ConfigMap {
         data: PushedImage,

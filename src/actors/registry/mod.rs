@@ -21,11 +21,11 @@ use kagero_images::{Blobs, Digest, referenced_digests};
 use rand::RngCore;
 use tokio::time::Instant;
 
-use self::desk::ImageDesk;
+use self::desk::ImageService;
 use super::membership::joiner::apis::FindReplicas;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::errors::{no_leader, stopping};
-use super::protocol::images::{ImageAnswer, ImageCall, PIECE_BYTES, PushedImage};
+use super::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
 use super::protocol::wire::{Answer, Call};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -34,17 +34,17 @@ use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
-/// The maximum number of blobs of one image name. This is enough for a dozen platforms with 80 layers each.
+/// The maximum number of blobs in one image. This is enough for a dozen platforms with 80 layers each.
 const BLOBS_MAX: usize = 1_000;
-/// The number of pieces of a blob that are requested in parallel.
+/// The number of chunks of a blob that are requested in parallel.
 const PARALLEL_READS_MAX: usize = 4;
 /// The timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before a node asks again for a blob that voters may still be copying.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The content of a blob.
-pub type Pieces = LocalBoxStream<'static, Result<Bytes, Status>>;
+/// The content of a blob, as a stream of chunks.
+pub type BlobStream = LocalBoxStream<'static, Result<Bytes, Status>>;
 
 /// One node's access to the cluster's pushed images.
 pub struct Registry {
@@ -55,14 +55,14 @@ pub struct Registry {
     /// This node's blobs.
     pub blobs: Blobs,
     /// Handles the requests that this node can answer locally.
-    pub desk: ImageDesk,
+    pub service: ImageService,
     /// Sends requests to other nodes. The registry has its own client, so that API writes never wait behind image layers.
     pub rpc_client: Addr<RpcClient>,
     /// Finds the addresses of members.
     pub replicas: Recipient<FindReplicas>,
-    /// For the age of blobs.
+    /// Measures timeouts and the age of blobs.
     pub clock: Rc<dyn Clock>,
-    /// For the ids of uploads.
+    /// Provides the random ids of uploads.
     pub entropy: Entropy,
 }
 
@@ -76,7 +76,7 @@ impl Registry {
     }
 
     /// The size and the content of a blob, from the disk of this node or of another node.
-    pub async fn open(self: &Rc<Self>, digest: &Digest) -> Result<(u64, Pieces), Status> {
+    pub async fn open(self: &Rc<Self>, digest: &Digest) -> Result<(u64, BlobStream), Status> {
         if let Ok(opened) = self.open_at(None, digest).await {
             return Ok(opened);
         }
@@ -103,13 +103,13 @@ impl Registry {
         )))
     }
 
-    /// A whole manifest.
+    /// Reads a whole manifest into memory.
     pub async fn manifest(self: &Rc<Self>, digest: &Digest) -> Result<Vec<u8>, Status> {
-        let (size, pieces) = self.open(digest).await?;
+        let (size, chunks) = self.open(digest).await?;
         if size > MANIFEST_BYTES_MAX as u64 {
             return Err(not_found(format!("{digest} is too large for a manifest")));
         }
-        Ok(pieces.try_collect::<Vec<_>>().await?.concat())
+        Ok(chunks.try_collect::<Vec<_>>().await?.concat())
     }
 
     /// Returns the size of a blob on this node's disk. Also resets the blob's age, so that garbage collection does not
@@ -131,27 +131,28 @@ impl Registry {
     pub async fn append(
         &self,
         upload: u64,
-        mut pieces: Pieces,
+        mut chunks: BlobStream,
         digest: Option<Digest>,
     ) -> Result<u64, Status> {
         let append =
-            |piece: Bytes| with_blobs(&self.blobs, move |blobs| blobs.append(upload, &piece));
-        let written = async {
+            |chunk: Bytes| with_blobs(&self.blobs, move |blobs| blobs.append(upload, &chunk));
+        let result = async {
+            // Appending nothing returns the current size, which is the result if there are no chunks.
             let mut size = append(Bytes::new()).await?;
-            while let Some(piece) = pieces.try_next().await? {
-                size = append(piece).await?;
+            while let Some(chunk) = chunks.try_next().await? {
+                size = append(chunk).await?;
             }
             if let Some(digest) = digest {
                 with_blobs(&self.blobs, move |blobs| blobs.finish(upload, &digest)).await?;
             }
             Ok(size)
         };
-        let written = written.await;
-        if written.is_err() {
+        let result = result.await;
+        if result.is_err() {
             // If this fails too, the garbage collection in `upkeep` removes the upload later.
             let _ = self.cancel_upload(upload).await;
         }
-        written
+        result
     }
 
     /// Removes an upload.
@@ -160,9 +161,9 @@ impl Registry {
     }
 
     /// Writes a whole blob.
-    pub async fn write(&self, digest: &Digest, pieces: Pieces) -> Result<(), Status> {
+    pub async fn write(&self, digest: &Digest, chunks: BlobStream) -> Result<(), Status> {
         let upload = self.begin_upload().await?;
-        self.append(upload, pieces, Some(digest.clone()))
+        self.append(upload, chunks, Some(digest.clone()))
             .await
             .map(drop)
     }
@@ -174,16 +175,17 @@ impl Registry {
         image: String,
         digest: Digest,
     ) -> Result<(), Status> {
-        let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
-        while let Some(next) = unread.pop() {
+        let (mut blobs, mut unread_manifests) =
+            (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
+        while let Some(next) = unread_manifests.pop() {
             let references = referenced_digests(&image, &self.manifest(&next).await?);
-            let (manifests, others) = references.map_err(|error| invalid(&error))?;
-            unread.extend(
+            let (manifests, other_blobs) = references.map_err(|error| invalid(&error))?;
+            unread_manifests.extend(
                 manifests
                     .into_iter()
                     .filter(|manifest| blobs.insert(manifest.clone())),
             );
-            blobs.extend(others);
+            blobs.extend(other_blobs);
             if blobs.len() > BLOBS_MAX {
                 return Err(invalid(&format!(
                     "{image} has more than {BLOBS_MAX} parts: push fewer platforms"
@@ -212,6 +214,7 @@ impl Registry {
         self.write(digest, self.open(digest).await?.1).await
     }
 
+    /// The addresses of the nodes that may have a blob. Empty if the blob is not part of any image.
     async fn locate(&self, digest: &Digest) -> Result<Vec<String>, Status> {
         match self.ask_member(ImageCall::Locate(digest.clone())).await? {
             ImageAnswer::Holders(holders) => Ok(holders),
@@ -219,50 +222,51 @@ impl Registry {
         }
     }
 
+    /// Like [`Self::open`], but reads only from the node at the address `holder`, or from this node if it is `None`.
     async fn open_at(
         self: &Rc<Self>,
         holder: Option<String>,
         digest: &Digest,
-    ) -> Result<(u64, Pieces), Status> {
+    ) -> Result<(u64, BlobStream), Status> {
         let (registry, digest) = (Rc::clone(self), digest.clone());
         let read = move |offset| {
             let (registry, holder) = (Rc::clone(&registry), holder.clone());
             let call = ImageCall::Read(digest.clone(), offset);
             async move {
                 match registry.ask(holder, call).await? {
-                    ImageAnswer::Piece(size, piece) => Ok((size, piece)),
+                    ImageAnswer::Piece(size, chunk) => Ok((size, chunk)),
                     _ => Err(wrong_answer()),
                 }
             }
         };
         let (size, first) = read(0).await?;
-        let offsets = stream::iter((PIECE_BYTES..size).step_by(PIECE_BYTES as usize));
+        let offsets = stream::iter((BLOB_CHUNK_BYTES..size).step_by(BLOB_CHUNK_BYTES as usize));
         let rest = offsets
             .map(read)
             .buffered(PARALLEL_READS_MAX)
-            .map_ok(|(_, piece)| piece);
+            .map_ok(|(_, chunk)| chunk);
         Ok((size, stream::iter([Ok(first)]).chain(rest).boxed_local()))
     }
 
     /// Asks a node that has the cluster's state.
     async fn ask_member(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
-        if self.desk.known.borrow().is_some() {
+        if self.service.cluster_view.borrow().is_some() {
             return self.ask(None, call).await;
         }
-        let mut failure = no_leader();
+        let mut last_error = no_leader();
         for address in self.replicas.send(FindReplicas).await.unwrap_or_default() {
             match self.ask(Some(address), call.clone()).await {
-                Err(status) if status.code >= 500 => failure = status,
+                Err(status) if status.code >= 500 => last_error = status,
                 answer => return answer,
             }
         }
-        Err(failure)
+        Err(last_error)
     }
 
     /// Sends a call to the node at `address`. If `address` is `None`, this node handles the call itself.
     async fn ask(&self, address: Option<String>, call: ImageCall) -> Result<ImageAnswer, Status> {
         let Some(address) = address else {
-            return self.desk.answer(call).await;
+            return self.service.answer(call).await;
         };
         let request = RpcRequest {
             address,

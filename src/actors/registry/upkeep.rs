@@ -9,7 +9,7 @@ use futures::future::select_ok;
 use kagero_images::Digest;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::desk::{PREFIX, decode};
+use super::desk::{IMAGE_KEY_PREFIX, decode_image};
 use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
 use crate::actors::membership::joiner::apis::FindReplicas;
 use crate::actors::protocol::images::ImageCall;
@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time between two garbage collections. A blob that no image name refers to is kept at least this long, because the
 /// blob's push may still be running.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const GC_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// How long a push waits for copies. The time is enough to copy some gigabytes, and for one retry after [`RETRY_DELAY`].
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -34,21 +34,21 @@ impl Registry {
         image: &str,
         blobs: &BTreeSet<Digest>,
     ) -> Result<(), Status> {
-        let mut reason = String::new();
-        let copied = async {
+        let mut last_error = String::new();
+        let all_copied = async {
             for blob in blobs {
                 let size = self.renew(blob).await?;
                 while let Err(error) = self.check_copy_exists(blob, size).await {
-                    reason = error;
+                    last_error = error;
                     sleep(COPY_POLL_INTERVAL).await;
                 }
             }
             Ok(())
         };
-        let copied = timeout(COPY_TIMEOUT, copied).await;
-        copied.unwrap_or_else(|_| {
+        let all_copied = timeout(COPY_TIMEOUT, all_copied).await;
+        all_copied.unwrap_or_else(|_| {
             let text = format!(
-                "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s ({reason}). See \
+                "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s ({last_error}). See \
                  whether the voters have --registry-port and free space, then push again",
                 COPY_TIMEOUT.as_secs()
             );
@@ -60,14 +60,14 @@ impl Registry {
     /// Succeeds if another node has the blob, or if there is no other voter that could copy the blob. Otherwise returns
     /// the error of the last node that answered.
     async fn check_copy_exists(&self, blob: &Digest, size: u64) -> Result<(), String> {
-        let other_voters = self.desk.known.borrow().as_ref().map(|known| {
-            let soft_state = &known.soft_state;
+        let other_voters = self.service.cluster_view.borrow().as_ref().map(|cluster| {
+            let soft_state = &cluster.soft_state;
             let others = soft_state
                 .configuration
                 .voters
                 .iter()
                 .filter(|id| **id != soft_state.id);
-            others.map(|id| known.contact(*id)).collect::<Vec<_>>()
+            others.map(|id| cluster.contact(*id)).collect::<Vec<_>>()
         });
         let addresses: Vec<String> = match other_voters {
             Some(voters) if voters.is_empty() => return Ok(()),
@@ -92,23 +92,28 @@ impl Registry {
         let (mut last_revision, mut retry_at) = (None, None);
         loop {
             timers::sleep(CHECK_INTERVAL).await;
-            let view = self.desk.known.borrow().as_ref().and_then(|known| {
-                let soft_state = &known.soft_state;
-                soft_state
-                    .configuration
-                    .voters
-                    .contains(&soft_state.id)
-                    .then(|| known.view.clone())
-            });
+            let view = self
+                .service
+                .cluster_view
+                .borrow()
+                .as_ref()
+                .and_then(|cluster| {
+                    let soft_state = &cluster.soft_state;
+                    soft_state
+                        .configuration
+                        .voters
+                        .contains(&soft_state.id)
+                        .then(|| cluster.view.clone())
+                });
             let Some(view) = view else { continue };
-            let newest = view
-                .range(PREFIX)
+            let newest_revision = view
+                .range(IMAGE_KEY_PREFIX)
                 .map(|(_, record)| record.mod_revision)
                 .max();
-            if newest == last_revision && retry_at.is_none_or(|at| Instant::now() < at) {
+            if newest_revision == last_revision && retry_at.is_none_or(|at| Instant::now() < at) {
                 continue;
             }
-            (last_revision, retry_at) = (newest, None);
+            (last_revision, retry_at) = (newest_revision, None);
             if let Err(error) = self.copy_missing(view).await {
                 tracing::warn!(%error, "this voter has no copy of a pushed image; trying again later");
                 retry_at = Some(Instant::now() + RETRY_DELAY);
@@ -120,7 +125,10 @@ impl Registry {
     async fn copy_missing(self: &Rc<Self>, view: View) -> Result<(), Status> {
         let missing = with_blobs(&self.blobs, move |blobs| {
             let mut wanted = BTreeSet::<Digest>::new();
-            for image in view.range(PREFIX).filter_map(|(_, record)| decode(record)) {
+            for image in view
+                .range(IMAGE_KEY_PREFIX)
+                .filter_map(|(_, record)| decode_image(record))
+            {
                 wanted.extend(image.blobs.lines().flat_map(str::parse::<Digest>));
             }
             Ok(&wanted - &blobs.list().into_iter().collect())
@@ -135,15 +143,15 @@ impl Registry {
     /// Removes unused blobs from time to time. Never returns.
     pub async fn run_garbage_collection(self: Rc<Self>) {
         loop {
-            sleep(SWEEP_INTERVAL).await;
-            if let Err(error) = self.sweep().await {
+            sleep(GC_INTERVAL).await;
+            if let Err(error) = self.remove_unused_blobs().await {
                 tracing::warn!(%error, "cannot remove unused parts of pushed images");
             }
         }
     }
 
-    async fn sweep(&self) -> Result<(), Status> {
-        let cutoff = (self.clock.wall() - SWEEP_INTERVAL).into();
+    async fn remove_unused_blobs(&self) -> Result<(), Status> {
+        let cutoff = (self.clock.wall() - GC_INTERVAL).into();
         let mut unused = Vec::new();
         for digest in with_blobs(&self.blobs, |blobs| Ok(blobs.list())).await? {
             if self.locate(&digest).await?.is_empty() {

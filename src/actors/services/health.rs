@@ -28,16 +28,16 @@ const REQUEST_BYTES_MAX: usize = 4 << 10;
 /// can listen on the port.
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The ports that are open.
+/// The open health check ports, by Service.
 pub(super) struct HealthChecks {
     network: Rc<dyn Network>,
     open: BTreeMap<ObjectKey, OpenPort>,
 }
 
 struct OpenPort {
-    port: SocketAddr,
+    address: SocketAddr,
     /// The number of ready pods on this machine. The port is closed when this sender is dropped.
-    pods: watch::Sender<usize>,
+    ready_pods: watch::Sender<usize>,
 }
 
 impl HealthChecks {
@@ -51,19 +51,22 @@ impl HealthChecks {
     /// Sets a Service's health check port, and the number of the Service's ready pods on this machine. `None` closes the
     /// port.
     pub(super) fn set(&mut self, service: &ObjectKey, wanted: Option<(SocketAddr, usize)>) {
-        let Some((port, pods)) = wanted else {
+        let Some((address, ready_pods)) = wanted else {
             self.open.remove(service);
             return;
         };
         match self.open.get(service) {
-            Some(open) if open.port == port => {
-                open.pods.send_replace(pods);
+            Some(open) if open.address == address => {
+                open.ready_pods.send_replace(ready_pods);
             }
             _ => {
-                let (sender, receiver) = watch::channel(pods);
+                let (sender, receiver) = watch::channel(ready_pods);
                 let (network, name) = (self.network.clone(), service.clone());
-                tokio::task::spawn_local(serve(network, name, port, receiver));
-                let open = OpenPort { port, pods: sender };
+                tokio::task::spawn_local(serve(network, name, address, receiver));
+                let open = OpenPort {
+                    address,
+                    ready_pods: sender,
+                };
                 self.open.insert(service.clone(), open);
             }
         }
@@ -75,15 +78,15 @@ async fn serve(
     network: Rc<dyn Network>,
     service: ObjectKey,
     port: SocketAddr,
-    pods: watch::Receiver<usize>,
+    ready_pods: watch::Receiver<usize>,
 ) {
-    let mut receiver = pods.clone();
-    let closed = async { while receiver.changed().await.is_ok() {} };
+    let mut receiver = ready_pods.clone();
+    let sender_dropped = async { while receiver.changed().await.is_ok() {} };
     let answering = async {
         loop {
             // No TLS, because load balancers are not nodes and use plain HTTP.
             match network.listen_for_clients(&port.to_string()).await {
-                Ok(listener) => accept(listener, &service, &pods).await,
+                Ok(listener) => accept(listener, &service, &ready_pods).await,
                 Err(error) => {
                     tracing::debug!(%service, %port, %error, "cannot listen for health checks");
                 }
@@ -93,7 +96,7 @@ async fn serve(
     };
     tokio::select! {
         biased;
-        () = closed => {}
+        () = sender_dropped => {}
         () = answering => {}
     }
 }
@@ -101,11 +104,11 @@ async fn serve(
 async fn accept(
     mut listener: Box<dyn Listener>,
     service: &ObjectKey,
-    pods: &watch::Receiver<usize>,
+    ready_pods: &watch::Receiver<usize>,
 ) {
     let limiter = ConnectionLimiter::new(CLIENTS_MAX);
     while let Ok((stream, from)) = listener.accept().await {
-        let answer = answer(service, *pods.borrow());
+        let answer = http_response(service, *ready_pods.borrow());
         tokio::task::spawn_local(limiter.admit(from.address.ip(), async move {
             let time_limit = Duration::from_secs(CLIENT_TIMEOUT_SECONDS);
             // An error only means that the client left early.
@@ -115,26 +118,27 @@ async fn accept(
 }
 
 /// Builds the HTTP response, in the same format as kube-proxy.
-fn answer(service: &ObjectKey, pods: usize) -> String {
-    let code = match pods {
+fn http_response(service: &ObjectKey, ready_pods: usize) -> String {
+    let code = match ready_pods {
         0 => "503 Service Unavailable",
         _ => "200 OK",
     };
     let name = json!({"namespace": service.namespace, "name": service.name});
-    let body = json!({"service": name, "localEndpoints": pods, "serviceProxyHealthy": true});
+    let body = json!({"service": name, "localEndpoints": ready_pods, "serviceProxyHealthy": true});
     let body = body.to_string();
     let length = body.len();
-    let weight = format!("X-Load-Balancing-Endpoint-Weight: {pods}");
+    let weight = format!("X-Load-Balancing-Endpoint-Weight: {ready_pods}");
     format!(
         "HTTP/1.1 {code}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\nConnection: close\r\n{weight}\r\n\r\n{body}"
     )
 }
 
+/// Reads a request up to the end of its headers, and then sends `answer`.
 async fn respond(mut stream: BoxStream, answer: &str) -> std::io::Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") {
-        let read = stream.read_buf(&mut request).await?;
-        if read == 0 || request.len() > REQUEST_BYTES_MAX {
+        let bytes_read = stream.read_buf(&mut request).await?;
+        if bytes_read == 0 || request.len() > REQUEST_BYTES_MAX {
             return Ok(());
         }
     }
@@ -159,13 +163,14 @@ mod tests {
 
     #[actix::test]
     async fn health_check_reports_whether_there_are_pods() {
+        // Find a free port.
         let probe = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = probe.local_addr().unwrap().port();
         drop(probe);
         let mut checks = HealthChecks::new(Rc::new(Tcp));
         let service = ObjectKey::new("default", "web");
-        for (pods, code) in [(2, "200"), (0, "503")] {
-            checks.set(&service, Some((([0, 0, 0, 0], port).into(), pods)));
+        for (ready_pods, code) in [(2, "200"), (0, "503")] {
+            checks.set(&service, Some((([0, 0, 0, 0], port).into(), ready_pods)));
             let answer = loop {
                 match get_health(port).await {
                     Ok(answer) => break answer,
@@ -174,11 +179,12 @@ mod tests {
             };
             assert!(answer.starts_with(&format!("HTTP/1.1 {code}")), "{answer}");
             assert!(
-                answer.contains(&format!("\"localEndpoints\":{pods}")),
+                answer.contains(&format!("\"localEndpoints\":{ready_pods}")),
                 "{answer}"
             );
         }
         checks.set(&service, None);
+        // The test ends only if the port is closed.
         while get_health(port).await.is_ok() {}
     }
 }

@@ -22,12 +22,14 @@ use actix::Recipient;
 use k8s_openapi::api::core::v1::{Node, ServicePort};
 
 use self::health::HealthChecks;
-use self::routes::{HEADLESS, NodeLocation, Service, Slice, health, outside_addresses, routes};
+use self::routes::{
+    HEADLESS, NodeLocation, Service, Slice, external_addresses, health_check_port, routes,
+};
 use self::slices::SliceIndex;
 use self::table::{Changes, ServiceTable};
 use super::protocol::messages::Submit;
-use super::protocol::registration::registered;
-use super::replica::{News, Objects, Replica};
+use super::protocol::registration::read_registration;
+use super::replica::{Objects, Replica, StateUpdate};
 use super::worker::agent::ServicesChanged;
 use crate::agent::{LinkedPort, ServiceLink, ServiceLinks};
 use crate::control::{EventSource, Level, event};
@@ -36,7 +38,7 @@ use crate::env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::resource::ObjectKey;
-use crate::resource::cache::ingresses::serves;
+use crate::resource::cache::ingresses::serves_ingresses;
 use crate::resource::cache::nodes::address_of;
 
 /// The number of work units after which the task yields to other tasks on the node's thread. Each Service is one unit.
@@ -45,7 +47,7 @@ const WORK_UNITS_MAX: usize = 100;
 const ENDPOINTS_PER_UNIT: usize = 100;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// What the task needs.
+/// The services that the proxy uses.
 pub struct Dependencies {
     /// This node's name.
     pub node: String,
@@ -65,26 +67,28 @@ pub struct Dependencies {
     pub entropy: Entropy,
 }
 
-/// The task. Invariant: the data plane last received `table`, and the agent last received `links`.
+/// The task that keeps the routes of Services up to date. Invariant: the data plane last received `table`, and the
+/// agent last received `links`.
 pub struct ServiceProxy {
     deps: Dependencies,
     services: Objects<Service>,
     slices: Objects<Slice>,
     nodes: Objects<Node>,
-    /// The cached result of [`reserved`] for each node. Computing it for all nodes on every change would be slow.
+    /// The cached result of [`reserved_ports`] for each node. Computing it for all nodes on every change would be slow.
     reserved: BTreeMap<ObjectKey, Vec<(IpAddr, u16)>>,
     slice_index: SliceIndex,
     location: NodeLocation,
     table: ServiceTable,
+    /// The data for the Services' environment variables in containers.
     links: ServiceLinks,
-    checks: HealthChecks,
+    health_checks: HealthChecks,
 }
 
 impl ServiceProxy {
-    /// The proxy of one node.
+    /// Creates the proxy of one node.
     pub fn new(deps: Dependencies) -> Self {
         Self {
-            checks: HealthChecks::new(deps.network.clone()),
+            health_checks: HealthChecks::new(deps.network.clone()),
             deps,
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
@@ -97,16 +101,16 @@ impl ServiceProxy {
         }
     }
 
-    /// Works until the node stops.
+    /// Keeps the routes and DNS names up to date until the node stops.
     pub async fn run(mut self) {
         let data_plane = self.deps.data_plane.clone();
         let mut problems = data_plane.problems();
         let mut is_first = true;
         loop {
             tokio::select! {
-                news = self.deps.replica.next() => {
-                    let Some(news) = news else { return };
-                    let changes = self.update(&news).await;
+                state_update = self.deps.replica.next() => {
+                    let Some(state_update) = state_update else { return };
+                    let changes = self.update(&state_update).await;
                     if is_first || !changes.services.is_empty() {
                         data_plane.update_services(changes.services).await;
                     }
@@ -116,22 +120,22 @@ impl ServiceProxy {
                     is_first = false;
                 }
                 Ok(()) = problems.changed() => {
-                    let now = problems.borrow_and_update().clone();
-                    self.report_problems(&now);
+                    let current_problems = problems.borrow_and_update().clone();
+                    self.report_problems(&current_problems);
                 }
             }
         }
     }
 
-    /// Computes the routes of all Services that the changes concern.
-    async fn update(&mut self, news: &News) -> Changes {
-        let mut affected = self.services.update_yielding(news).await;
-        for slice in self.slices.update_yielding(news).await {
+    /// Computes the routes of all Services that the changes affect.
+    async fn update(&mut self, state_update: &StateUpdate) -> Changes {
+        let mut affected = self.services.update_yielding(state_update).await;
+        for slice in self.slices.update_yielding(state_update).await {
             let found = self.slices.get(&slice);
             let service = found.and_then(|found| found.service());
             affected.extend(self.slice_index.assign(&slice, service));
         }
-        let nodes = self.nodes.update_yielding(news).await;
+        let nodes = self.nodes.update_yielding(state_update).await;
         if !nodes.is_empty() {
             affected.extend(self.update_location(nodes));
         }
@@ -147,20 +151,21 @@ impl ServiceProxy {
             let service = self.services.get(&key);
             let service_link = service.and_then(|service| service_link(service));
             have_links_changed |= self.links.set(&key, service_link);
-            let slices = self.slice_index.of(&key);
+            let slices = self.slice_index.slices_for(&key);
             let slices: Vec<_> = slices
                 .filter_map(|slice| self.slices.get(slice).map(|slice| &**slice))
                 .collect();
-            let check = service.and_then(|service| health(service, &slices, &self.location));
-            self.checks.set(&key, check);
+            let check =
+                service.and_then(|service| health_check_port(service, &slices, &self.location));
+            self.health_checks.set(&key, check);
             let free = self.table.free_backends(&key);
             let routes = service.map(|service| routes(service, &slices, &self.location, free));
             let routes = routes.unwrap_or_default();
-            let listed: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
-            work_units += 1 + routes.backend_count().max(listed) / ENDPOINTS_PER_UNIT;
-            if routes.left_out > 0 && self.table.left_out(&key) == 0 {
-                let left_out = routes.left_out;
-                warnings.push(format!("Service {key} has too many endpoints: {left_out} get no connections from this node"));
+            let endpoint_count: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+            work_units += 1 + routes.backend_count().max(endpoint_count) / ENDPOINTS_PER_UNIT;
+            if routes.dropped_endpoints > 0 && self.table.dropped_endpoints(&key) == 0 {
+                let dropped_endpoints = routes.dropped_endpoints;
+                warnings.push(format!("Service {key} has too many endpoints: {dropped_endpoints} get no connections from this node"));
             }
             self.table.set(&key, routes, &mut changes);
         }
@@ -181,12 +186,15 @@ impl ServiceProxy {
         let mut has_reserved_changed = false;
         for key in nodes {
             let old = self.reserved.remove(&key).unwrap_or_default();
-            let new = self.nodes.get(&key).map(|node| reserved(node));
+            let new = self.nodes.get(&key).map(|node| reserved_ports(node));
             let new_addresses = new.as_deref().unwrap_or_default();
             has_reserved_changed |= self.location.replace_reserved(&old, new_addresses);
             self.reserved.extend(new.map(|new| (key, new)));
         }
-        let (local_nodes, zone) = (neighbours(&self.nodes, &self.deps.node), self.own_zone());
+        let (local_nodes, zone) = (
+            nodes_on_same_machine(&self.nodes, &self.deps.node),
+            self.own_zone(),
+        );
         let has_moved = local_nodes != self.location.nodes || zone != self.location.zone;
         if !has_moved && !has_reserved_changed {
             return Vec::new();
@@ -195,7 +203,7 @@ impl ServiceProxy {
         // Each new node reserves more addresses. The reserved addresses only affect Services that have addresses outside
         // the cluster, such as a load balancer's address.
         let is_affected =
-            |service: &Service| has_moved || outside_addresses(service).next().is_some();
+            |service: &Service| has_moved || external_addresses(service).next().is_some();
         let services = self.services.iter();
         let affected = services.filter(|(_, service)| is_affected(service));
         affected.map(|(key, _)| key.clone()).collect()
@@ -203,8 +211,8 @@ impl ServiceProxy {
 
     fn own_zone(&self) -> Option<String> {
         let key = ObjectKey::new("", &*self.deps.node);
-        let own = self.nodes.get(&key);
-        let labels = own.and_then(|node| node.metadata.labels.as_ref());
+        let own_node = self.nodes.get(&key);
+        let labels = own_node.and_then(|node| node.metadata.labels.as_ref());
         labels.and_then(|labels| labels.get(ZONE_LABEL)).cloned()
     }
 
@@ -244,10 +252,10 @@ impl ServiceProxy {
 /// The addresses and ports of a node that no Service may use: the peer and API ports, the SSH port, the ports of the pod
 /// network, and the Ingress ports while the node serves Ingresses. Without this list, any user who may write a Service of
 /// type `LoadBalancer` could take over these ports on all nodes and break the cluster.
-fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
+fn reserved_ports(node: &Node) -> Vec<(IpAddr, u16)> {
     const SSH: u16 = 22;
     const HTTP: [u16; 2] = [80, 443];
-    let contact = registered(node).map(|(_, contact)| [contact.address, contact.api]);
+    let contact = read_registration(node).map(|(_, contact)| [contact.address, contact.api]);
     let contact = contact.into_iter().flatten();
     let listen_addresses: Vec<SocketAddr> = contact.filter_map(|text| text.parse().ok()).collect();
     let reported = node
@@ -258,7 +266,7 @@ fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     let addresses = reported.chain(listen_addresses.iter().map(SocketAddr::ip));
     let mut ports: Vec<u16> = listen_addresses.iter().map(SocketAddr::port).collect();
     ports.extend([SSH, OVERLAY_PORT, WIREGUARD_PORT]);
-    if serves(&node.metadata) {
+    if serves_ingresses(&node.metadata) {
         ports.extend(HTTP);
     }
     let all = addresses.flat_map(|address| ports.iter().map(move |port| (address, *port)));
@@ -281,12 +289,12 @@ fn service_link(service: &Service) -> Option<ServiceLink> {
 
 /// The nodes on the same machine as this node, including itself. Nodes with the same address share a machine
 /// (`kagero dev`).
-pub(super) fn neighbours(nodes: &Objects<Node>, node: &str) -> BTreeSet<String> {
-    let own = nodes.get(&ObjectKey::new("", node));
-    let own = own.and_then(|node| address_of(node, "InternalIP"));
-    let neighbours = nodes
+pub(super) fn nodes_on_same_machine(nodes: &Objects<Node>, node: &str) -> BTreeSet<String> {
+    let own_node = nodes.get(&ObjectKey::new("", node));
+    let own_address = own_node.and_then(|node| address_of(node, "InternalIP"));
+    let local_nodes = nodes
         .iter()
-        .filter(|(_, node)| own.is_some() && address_of(node, "InternalIP") == own);
-    let names = neighbours.map(|(key, _)| key.name.clone());
+        .filter(|(_, node)| own_address.is_some() && address_of(node, "InternalIP") == own_address);
+    let names = local_nodes.map(|(key, _)| key.name.clone());
     names.chain([node.to_owned()]).collect()
 }

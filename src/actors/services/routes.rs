@@ -13,14 +13,16 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, IpFamily, Protocol};
 use serde::Deserialize;
 
-use crate::resource::cache::SERVICE_NAME;
+use crate::resource::cache::SERVICE_NAME_LABEL;
 
 /// The maximum number of backends of one Service. Every node keeps a list of endpoints for each port and address of the
-/// Service, in memory and in the kernel, and all lists count. For example, a Service with ten ports may have about five
-/// thousand pods. Pods beyond the limit get no connections, and the node reports a warning.
+/// Service, in memory and in the kernel. Each entry in each of these lists is one backend. For example, a Service with
+/// ten ports may have about five thousand pods. Pods beyond the limit get no connections, and the node reports a
+/// warning.
 const BACKENDS_MAX: usize = 200_000;
-/// The number of backends that a Service may have for each endpoint in its slices, even if the node has no backends
-/// free. That is enough for a Service with five ports, and the memory stays proportional to the stored objects.
+/// The number of backends that a Service may have for each endpoint in its slices, even if the other Services have used
+/// up the node's limit (`ALL_BACKENDS_MAX`). That is enough for a Service with five ports, and the memory stays
+/// proportional to the stored objects.
 const BACKENDS_PER_ENDPOINT_MIN: usize = 16;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
@@ -71,11 +73,14 @@ impl Slice {
 
     /// The name of the Service that this slice belongs to. The Service is in the same namespace.
     pub(super) fn service(&self) -> Option<&str> {
-        self.metadata.labels.get(SERVICE_NAME).map(String::as_str)
+        self.metadata
+            .labels
+            .get(SERVICE_NAME_LABEL)
+            .map(String::as_str)
     }
 }
 
-/// Where this node is.
+/// The facts about this node and its cluster that the routes depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeLocation {
     /// The nodes on this machine, including this one. They share one set of rules.
@@ -126,9 +131,10 @@ pub(super) struct Routes {
     pub(super) bindings: BTreeMap<Binding, Backends>,
     /// The addresses that the cluster allocated to the Service. External addresses are not allocated, only requested.
     pub(super) cluster_ips: BTreeSet<IpAddr>,
+    /// The Service's DNS record.
     pub(super) name: Option<DnsService>,
     /// The number of endpoints that get no connections because the Service has too many backends.
-    pub(super) left_out: usize,
+    pub(super) dropped_endpoints: usize,
 }
 
 impl Routes {
@@ -139,15 +145,15 @@ impl Routes {
     }
 
     /// Whether the binding's address is not a cluster IP of this Service. Another Service may then take precedence.
-    pub(super) fn is_only_requested(&self, binding: Binding) -> bool {
+    pub(super) fn is_external(&self, binding: Binding) -> bool {
         binding
             .address
             .is_none_or(|address| !self.cluster_ips.contains(&address))
     }
 }
 
-/// Computes the routes of a Service for the node at `location`. `free_backends` is the number of backends that the
-/// other Services have left.
+/// Computes the routes of a Service for the node at `location`. `free_backends` is the part of the node's limit on
+/// backends that the other Services do not use.
 pub(super) fn routes(
     service: &Service,
     slices: &[&Slice],
@@ -170,20 +176,21 @@ pub(super) fn routes(
             ..Routes::default()
         };
     }
-    let cluster_ips: Vec<_> = addresses(spec).collect();
+    let cluster_ips: Vec<_> = cluster_addresses(spec).collect();
     // Each IP family has separate backend lists, which are filled from the slices of that family.
-    let (mut bindings, mut left_out) = (BTreeMap::<Binding, Backends>::new(), 0);
+    let (mut bindings, mut dropped_endpoints) = (BTreeMap::<Binding, Backends>::new(), 0);
+    // Each port has at most one cluster IP per family, and one node port.
     let (cluster_ips_max, node_ports) = (2, 1);
-    let addresses_max = cluster_ips_max + outside_addresses(service).count() + node_ports;
-    let list_count = addresses_max * spec.ports.iter().flatten().count().max(1);
-    let listed: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
-    let backends_max = free_backends.max(listed * BACKENDS_PER_ENDPOINT_MIN);
+    let addresses_per_port_max = cluster_ips_max + external_addresses(service).count() + node_ports;
+    let list_count = addresses_per_port_max * spec.ports.iter().flatten().count().max(1);
+    let endpoint_count: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+    let backends_max = free_backends.max(endpoint_count * BACKENDS_PER_ENDPOINT_MIN);
     let list_length_max = (backends_max.min(BACKENDS_MAX) / list_count).max(1);
     for family in families(spec) {
         let mut slices = slices.clone();
         slices.retain(|slice| slice.family() == Some(family));
         let (groups, excess) = endpoint_groups(&slices, list_length_max, location);
-        left_out += excess;
+        dropped_endpoints += excess;
         let ports = spec.ports.iter().flatten();
         let family_bindings: BTreeMap<_, _> = ports
             .flat_map(|port| bindings_of(service, port, &groups, location))
@@ -209,12 +216,12 @@ pub(super) fn routes(
         bindings,
         cluster_ips: cluster_ips.into_iter().collect(),
         name,
-        left_out,
+        dropped_endpoints,
     }
 }
 
 /// The address of the Service's health check port, and the number of its ready pods on this machine.
-pub(super) fn health(
+pub(super) fn health_check_port(
     service: &Service,
     slices: &[&Slice],
     location: &NodeLocation,
@@ -229,8 +236,8 @@ pub(super) fn health(
     let pods: BTreeSet<_> = local_ready
         .filter_map(|endpoint| endpoint.addresses.first())
         .collect();
-    // `::` takes connections of both families.
-    let wildcard = if addresses(&service.spec).any(|address| address.is_ipv6()) {
+    // The wildcard address `::` accepts connections of both families.
+    let wildcard = if cluster_addresses(&service.spec).any(|address| address.is_ipv6()) {
         IpAddr::from([0_u16; 8])
     } else {
         IpAddr::from([0_u8; 4])
@@ -240,12 +247,12 @@ pub(super) fn health(
 
 /// The IP families of the Service's cluster IPs; IPv4 if the Service has no cluster IP.
 fn families(spec: &ServiceSpec) -> impl Iterator<Item = IpFamily> {
-    let mut families = addresses(spec).map(IpFamily::of);
+    let mut families = cluster_addresses(spec).map(IpFamily::of);
     std::iter::once(families.next().unwrap_or(IpFamily::V4)).chain(families)
 }
 
 /// The Service's cluster IPs.
-fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
+fn cluster_addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
     let cluster_ips = spec.cluster_ips.iter().flatten();
     let is_other = |text: &&String| Some(*text) != spec.cluster_ip.as_ref();
     let texts = spec.cluster_ip.iter().chain(cluster_ips.filter(is_other));
@@ -253,12 +260,14 @@ fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
 }
 
 /// The Service's external addresses: its `externalIPs` and the addresses of its load balancer.
-pub(super) fn outside_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
+pub(super) fn external_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     let external = service.spec.external_ips.iter().flatten();
     let texts = external.chain(load_balancer_ips(service));
     texts.filter_map(|text| text.parse().ok())
 }
 
+/// The bindings of one port of a Service, with their backends: on the cluster IPs, the external addresses and the node
+/// port.
 fn bindings_of(
     service: &Service,
     port: &ServicePort,
@@ -282,12 +291,13 @@ fn bindings_of(
     };
     let internal_backends = backends(spec.internal_traffic_policy.as_ref());
     let external_backends = backends(spec.external_traffic_policy.as_ref());
-    let internal = addresses(spec).map(|address| (Some(address), port.port, &internal_backends));
+    let internal =
+        cluster_addresses(spec).map(|address| (Some(address), port.port, &internal_backends));
     let is_unreserved = |address: &IpAddr| {
         let port = u16::try_from(port.port).unwrap_or_default();
         !location.reserved.contains_key(&(*address, port))
     };
-    let external = outside_addresses(service)
+    let external = external_addresses(service)
         .filter(is_unreserved)
         .map(|address| (Some(address), port.port, &external_backends));
     let node_port = port.node_port.filter(|port| *port != 0);
@@ -325,13 +335,14 @@ fn endpoint_groups<'a>(
     max_endpoints: usize,
     location: &NodeLocation,
 ) -> (Vec<SliceEndpoints<'a>>, usize) {
+    // Index 0 is for the other machines, and index 1 is for this machine.
     let mut free_slots = [max_endpoints, max_endpoints];
-    let mut left_out = 0;
+    let mut dropped_endpoints = 0;
     let mut fits = |endpoint: &Endpoint| {
         let free = &mut free_slots[usize::from(location.is_local(endpoint))];
         let fits = *free > 0;
         *free = free.saturating_sub(1);
-        left_out += usize::from(!fits);
+        dropped_endpoints += usize::from(!fits);
         fits
     };
     let group = |slice: &&'a Slice| {
@@ -347,16 +358,17 @@ fn endpoint_groups<'a>(
             endpoints: with_addresses.collect(),
         }
     };
-    // Each port of the Service searches all groups. Without the empty groups, `max_endpoints` limits that work too.
+    // Each port of the Service searches all groups. Drop the empty groups, so that `max_endpoints` limits that work
+    // too.
     let groups = slices.iter().map(group);
     let groups = groups.filter(|group| !group.endpoints.is_empty()).collect();
-    (groups, left_out)
+    (groups, dropped_endpoints)
 }
 
 /// An endpoint that may get connections.
 struct Candidate<'a> {
-    endpoint: (IpAddr, u16),
-    object: &'a Endpoint,
+    address: (IpAddr, u16),
+    endpoint: &'a Endpoint,
 }
 
 /// The endpoints for one port of a Service. They come from the slices that have a port of the same name and protocol.
@@ -373,9 +385,9 @@ fn candidates<'a>(port: &ServicePort, groups: &[SliceEndpoints<'a>]) -> Vec<Cand
             .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
             .collect();
         for port in numbers {
-            found.extend(group.endpoints.iter().map(|&(address, object)| Candidate {
-                endpoint: (address, port),
-                object,
+            found.extend(group.endpoints.iter().map(|&(ip, endpoint)| Candidate {
+                address: (ip, port),
+                endpoint,
             }));
         }
     }
@@ -393,31 +405,31 @@ fn choose_endpoints(
     let only_local = policy.is_some_and(|policy| policy == "Local");
     let allowed: Vec<_> = candidates
         .iter()
-        .filter(|candidate| !only_local || location.is_local(candidate.object))
+        .filter(|candidate| !only_local || location.is_local(candidate.endpoint))
         .collect();
     let mut chosen: Vec<_> = allowed
         .iter()
         .copied()
-        .filter(|candidate| is_ready(candidate.object))
+        .filter(|candidate| is_ready(candidate.endpoint))
         .collect();
     if chosen.is_empty() {
         chosen = allowed
             .into_iter()
-            .filter(|candidate| is_terminating_and_serving(candidate.object))
+            .filter(|candidate| is_terminating_and_serving(candidate.endpoint))
             .collect();
     }
     if spec.traffic_distribution.as_deref() == Some("PreferClose")
         && let Some(zone) = &location.zone
     {
         let is_same_zone =
-            |candidate: &&Candidate<'_>| candidate.object.zone.as_ref() == Some(zone);
+            |candidate: &&Candidate<'_>| candidate.endpoint.zone.as_ref() == Some(zone);
         if chosen.iter().any(&is_same_zone) {
             chosen.retain(is_same_zone);
         }
     }
     chosen
         .into_iter()
-        .map(|candidate| candidate.endpoint)
+        .map(|candidate| candidate.address)
         .collect()
 }
 
@@ -465,7 +477,7 @@ fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
         .collect()
 }
 
-/// Only ports with a name are in DNS.
+/// The DNS entry of a port; `None` if the port has no name.
 fn dns_port(name: Option<&str>, transport: Option<&str>, port: i32) -> Option<DnsPort> {
     let name = name.filter(|name| !name.is_empty())?.to_owned();
     Some(DnsPort {
@@ -493,7 +505,8 @@ mod tests {
     fn slices_beyond_the_limit_are_not_searched_for_ports() {
         let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.1.2"]}]});
         let slice: Slice = serde_json::from_value(slice).unwrap();
-        let (groups, left_out) = endpoint_groups(&[&slice; 10], 3, &NodeLocation::default());
-        assert_eq!((groups.len(), left_out), (3, 7));
+        let (groups, dropped_endpoints) =
+            endpoint_groups(&[&slice; 10], 3, &NodeLocation::default());
+        assert_eq!((groups.len(), dropped_endpoints), (3, 7));
     }
 }

@@ -1,4 +1,4 @@
-//! [`SliceIndex`]: which EndpointSlices belong to which Service.
+//! [`SliceIndex`] records which EndpointSlices belong to which Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ pub(in crate::actors) struct SliceIndex {
 }
 
 impl SliceIndex {
-    /// Records that a slice now belongs to the Service named `service`. Returns the affected Services: the slice's
-    /// previous Service and its current Service.
+    /// Records that a slice now belongs to the Service named `service`, or to no Service if `service` is `None`.
+    /// Returns the affected Services: the slice's previous Service and its current Service.
     pub(in crate::actors) fn assign(
         &mut self,
         slice: &ObjectKey,
@@ -43,7 +43,10 @@ impl SliceIndex {
     }
 
     /// The slices of a Service.
-    pub(in crate::actors) fn of(&self, service: &ObjectKey) -> impl Iterator<Item = &ObjectKey> {
+    pub(in crate::actors) fn slices_for(
+        &self,
+        service: &ObjectKey,
+    ) -> impl Iterator<Item = &ObjectKey> {
         self.slices_of.get(service).into_iter().flatten()
     }
 }
@@ -61,9 +64,9 @@ mod tests {
             slices.assign(&key("1"), Some("db")),
             [key("db"), key("web")].into()
         );
-        assert_eq!(slices.of(&key("web")).count(), 0);
-        assert!(slices.of(&key("db")).eq([&key("1")]));
+        assert_eq!(slices.slices_for(&key("web")).count(), 0);
+        assert!(slices.slices_for(&key("db")).eq([&key("1")]));
         assert_eq!(slices.assign(&key("1"), None), [key("db")].into());
-        assert_eq!(slices.of(&key("db")).count(), 0);
+        assert_eq!(slices.slices_for(&key("db")).count(), 0);
     }
 }

@@ -8,8 +8,9 @@ use super::routes::Routes;
 use crate::env::data_plane::{NameChanges, ServiceChanges};
 use crate::resource::ObjectKey;
 
-/// The number of backends of all Services together; they take about 100 MB. Beyond this limit, a Service with many ports
-/// or addresses gets fewer endpoints. Without it, each Service of 20 KB could take 5 MB on every node.
+/// The maximum number of backends of all Services together. This many backends take about 100 MB. Beyond this limit, a
+/// Service with many ports or addresses gets fewer endpoints. Without the limit, each Service of 20 KB could take 5 MB
+/// on every node.
 pub(super) const ALL_BACKENDS_MAX: usize = 2_000_000;
 
 /// The routes of all Services.
@@ -44,14 +45,14 @@ impl ServiceTable {
             let name = ServiceName::new(&key.namespace, &key.name);
             changes.names.insert(name, routes.name.clone());
         }
-        let touched = previous.bindings.keys().chain(routes.bindings.keys());
-        let touched: BTreeSet<Binding> = touched.copied().collect();
-        for binding in touched {
+        let affected = previous.bindings.keys().chain(routes.bindings.keys());
+        let affected: BTreeSet<Binding> = affected.copied().collect();
+        for binding in affected {
             let before = self.owner_backends(binding, key, &previous).cloned();
             let owners = self.owners.entry(binding).or_default();
-            owners.remove(&(previous.is_only_requested(binding), key.clone()));
+            owners.remove(&(previous.is_external(binding), key.clone()));
             if routes.bindings.contains_key(&binding) {
-                owners.insert((routes.is_only_requested(binding), key.clone()));
+                owners.insert((routes.is_external(binding), key.clone()));
             }
             if owners.is_empty() {
                 self.owners.remove(&binding);
@@ -66,18 +67,21 @@ impl ServiceTable {
         }
     }
 
-    /// How many of [`ALL_BACKENDS_MAX`] the other Services leave for this Service.
+    /// The part of [`ALL_BACKENDS_MAX`] that the other Services do not use.
     pub(super) fn free_backends(&self, key: &ObjectKey) -> usize {
         let own = self.routes.get(key).map_or(0, Routes::backend_count);
         ALL_BACKENDS_MAX.saturating_sub(self.backend_count - own)
     }
 
     /// How many endpoints of a Service get no connections.
-    pub(super) fn left_out(&self, key: &ObjectKey) -> usize {
-        self.routes.get(key).map_or(0, |routes| routes.left_out)
+    pub(super) fn dropped_endpoints(&self, key: &ObjectKey) -> usize {
+        self.routes
+            .get(key)
+            .map_or(0, |routes| routes.dropped_endpoints)
     }
 
-    /// The backends of the Service that owns `binding`. `key_routes` is used as the routes of the Service `key`.
+    /// The backends of the Service that owns `binding`. If the owner is the Service `key`, its routes are taken from
+    /// `service_routes` and not from the table.
     ///
     /// If two Services with endpoints request the same external address and port, the first Service by name is the
     /// owner.
@@ -85,11 +89,11 @@ impl ServiceTable {
         &'a self,
         binding: Binding,
         key: &ObjectKey,
-        key_routes: &'a Routes,
+        service_routes: &'a Routes,
     ) -> Option<&'a Backends> {
         let (_, owner) = self.owners.get(&binding)?.first()?;
         let routes = if owner == key {
-            key_routes
+            service_routes
         } else {
             self.routes.get(owner)?
         };

@@ -1,13 +1,13 @@
-//! The input is Services and EndpointSlices; the output is what the data plane receives.
+//! Tests which routes the data plane receives for given Services and EndpointSlices.
 
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
 use serde_json::{Value, json};
 
-use super::routes::{NodeLocation, Routes, Service, Slice, health};
+use super::routes::{NodeLocation, Routes, Service, Slice, health_check_port};
 use super::table::{ALL_BACKENDS_MAX, Changes, ServiceTable};
 use crate::resource::ObjectKey;
 
-/// The routes of a node's only Service.
+/// The routes of a Service, if no other Service uses any backends.
 fn routes(service: &Service, slices: &[&Slice], location: &NodeLocation) -> Routes {
     super::routes::routes(service, slices, location, ALL_BACKENDS_MAX)
 }
@@ -25,7 +25,7 @@ fn service(overrides: Value) -> Service {
 /// A slice whose endpoints listen on port 8080. For example, `(1, 2, "ready")` is a ready pod at `10.42.1.2` on node
 /// n1.
 fn slice(endpoints: &[(u8, u8, &str)]) -> Slice {
-    let endpoint = |(node, last, state): &(u8, u8, &str)| {
+    let endpoint = |(node, last_octet, state): &(u8, u8, &str)| {
         let conditions = match *state {
             "ready" => json!({"ready": true, "serving": true, "terminating": false}),
             "starting" => json!({"ready": false, "serving": false, "terminating": false}),
@@ -33,7 +33,7 @@ fn slice(endpoints: &[(u8, u8, &str)]) -> Slice {
             "ended" => json!({"ready": false, "serving": false, "terminating": true}),
             _ => json!({}),
         };
-        json!({"addresses": [format!("10.42.{node}.{last}")], "nodeName": format!("n{node}"),
+        json!({"addresses": [format!("10.42.{node}.{last_octet}")], "nodeName": format!("n{node}"),
             "zone": format!("z{node}"), "conditions": conditions})
     };
     let endpoints: Vec<_> = endpoints.iter().map(endpoint).collect();
@@ -110,6 +110,7 @@ fn manual_slice(addresses: &[&str], ports: &[(&str, u16)]) -> Slice {
         .unwrap()
 }
 
+/// A Service port reaches the endpoints of all slices, each at the port number that its own slice lists.
 #[test]
 fn endpointslice_many_ips_and_endpointslice_many_ports() {
     let plain = service(json!({}));
@@ -157,9 +158,10 @@ fn a_service_with_many_ports_gets_fewer_endpoints_per_port() {
         backends.endpoints.contains(&local_endpoint),
         "a local pod should not be left out in favour of remote pods"
     );
-    assert_eq!(routes.left_out, 1_000 - backends.endpoints.len());
+    assert_eq!(routes.dropped_endpoints, 1_000 - backends.endpoints.len());
 }
 
+/// A Service may use the same port number for TCP and for UDP. Each protocol has its own binding.
 #[test]
 fn service_tcp_udp_same_port() {
     let (tcp, udp) = (
@@ -229,7 +231,8 @@ fn health_check_counts_the_ready_pods_of_this_machine() {
         (1, 4, "ending"),
         (2, 5, "ready"),
     ];
-    let health_check = |overrides| health(&service(overrides), &[&slice(&endpoints)], &location());
+    let health_check =
+        |overrides| health_check_port(&service(overrides), &[&slice(&endpoints)], &location());
     assert_eq!(
         health_check(json!({"healthCheckNodePort": 31000})),
         Some((([0, 0, 0, 0], 31000).into(), 1))
@@ -251,6 +254,7 @@ fn prefer_close_prefers_endpoints_in_the_same_zone() {
     );
 }
 
+/// The DNS records of a Service with a cluster IP, of a headless Service, and of an `ExternalName` Service.
 #[test]
 fn dns_externalname_and_the_names_of_other_services() {
     let port = |port| DnsPort {
@@ -296,9 +300,9 @@ fn only_differences_are_sent_and_an_address_has_one_owner() {
     let mut set = |name: &str, node: Option<u8>| {
         let mut changes = Changes::default();
         let routes = node.map(|node| {
-            let outside =
+            let external_only =
                 json!({"clusterIP": null, "clusterIPs": null, "externalIPs": ["192.0.2.7"]});
-            let requesting = service(outside);
+            let requesting = service(external_only);
             routes(&requesting, &[&slice(&[(node, 2, "ready")])], &location())
         });
         let key = ObjectKey::new("default", name);
@@ -387,7 +391,7 @@ fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
     assert_eq!(lines(&routes(&dual_stack, &slices, &location())), expected);
     let health_address = "[::]:31000".parse().unwrap();
     assert_eq!(
-        health(&dual_stack, &slices, &location()),
+        health_check_port(&dual_stack, &slices, &location()),
         Some((health_address, 1))
     );
     let ipv4_routes = routes(&service_with(json!(["10.43.0.20"])), &slices, &location());
@@ -399,30 +403,37 @@ fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
 fn the_pod_network_ports_are_reserved() {
     let addresses = json!([{"type": "InternalIP", "address": "10.0.0.1"}]);
     let node = json!({"metadata": {"name": "n1"}, "status": {"addresses": addresses}});
-    let reserved = super::reserved(&serde_json::from_value(node).unwrap());
+    let reserved = super::reserved_ports(&serde_json::from_value(node).unwrap());
+    // The ports of the overlay network and of WireGuard.
     for port in [7443, 7444] {
         assert!(reserved.contains(&([10, 0, 0, 1].into(), port)), "{port}");
     }
 }
 
 #[test]
-fn a_full_node_limits_only_services_with_many_addresses() {
-    let endpoints: Vec<_> = (1..=100).map(|last| (2, last, "ready")).collect();
+fn a_node_without_free_backends_limits_only_services_with_many_addresses() {
+    let endpoints: Vec<_> = (1..=100)
+        .map(|last_octet| (2, last_octet, "ready"))
+        .collect();
     let slice = slice(&endpoints);
-    let external: Vec<_> = (1..=100).map(|last| format!("192.0.2.{last}")).collect();
+    let external: Vec<_> = (1..=100)
+        .map(|last_octet| format!("192.0.2.{last_octet}"))
+        .collect();
     let (small, large) = (
         service(json!({})),
         service(json!({ "externalIPs": external })),
     );
-    let without_room =
+    let without_free_backends =
         |service: &Service| super::routes::routes(service, &[&slice], &location(), 0);
-    assert_eq!(without_room(&small).left_out, 0);
-    assert!((101..=1_600).contains(&without_room(&large).backend_count()));
+    assert_eq!(without_free_backends(&small).dropped_endpoints, 0);
+    // A Service may always have 16 backends for each of its 100 endpoints.
+    assert!((101..=1_600).contains(&without_free_backends(&large).backend_count()));
 
     let (mut table, mut changes) = (ServiceTable::default(), Changes::default());
     let [key, other] = ["a", "b"].map(|name| ObjectKey::new("default", name));
     table.set(&key, routes(&large, &[&slice], &location()), &mut changes);
     assert_eq!(table.free_backends(&key), ALL_BACKENDS_MAX);
+    // The large Service has 101 addresses with 100 endpoints each.
     assert_eq!(table.free_backends(&other), ALL_BACKENDS_MAX - 101 * 100);
     table.set(&key, Routes::default(), &mut changes);
     assert_eq!(table.free_backends(&other), ALL_BACKENDS_MAX);
@@ -435,9 +446,9 @@ fn an_address_stays_reserved_while_any_node_lists_it() {
     assert!(location.replace_reserved(&[], &ssh));
     assert!(
         !location.replace_reserved(&ssh, &ssh),
-        "the same Node again"
+        "an unchanged Node changes nothing"
     );
-    assert!(!location.replace_reserved(&[], &ssh), "a second Node");
+    assert!(!location.replace_reserved(&[], &ssh), "already reserved");
     assert!(!location.replace_reserved(&ssh, &[]));
     assert!(location.replace_reserved(&ssh, &[]));
     assert!(location.reserved.is_empty());

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::sleep;
 
-use super::network::Wires;
+use super::network::TestNet;
 use super::runtime::IdleRuntime;
 use crate::actors::protocol::wire::Contact;
 use crate::cli::client::Client;
@@ -22,17 +22,18 @@ use crate::env::data_plane::NoDataPlane;
 use crate::env::entropy::Entropy;
 use crate::env::machine::NoMachine;
 use crate::env::probe::NetworkProber;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::node::{self, Node, Options};
 
 /// How long a test waits for an expected result, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval between two checks.
+/// The interval between two checks for an expected result.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running node.
 pub(crate) struct Host {
     pub(crate) node: Node,
+    /// The address of the node's API.
     pub(crate) api: String,
     tasks: JoinHandle<()>,
 }
@@ -42,7 +43,7 @@ pub(crate) fn peer_address(number: u16) -> String {
     format!("[fd00::{number:x}]:7443")
 }
 
-/// The contact of the machine with this number.
+/// The data (name, addresses and settings) with which the machine with this number joins a cluster.
 pub(crate) fn contact(number: u16) -> Contact {
     let options = options(number);
     Contact {
@@ -102,26 +103,26 @@ pub(crate) fn options(number: u16) -> Options {
 }
 
 /// The environment of a test machine.
-pub(crate) fn env(wires: &Wires, seed: u64) -> Env {
+pub(crate) fn env(net: &TestNet, random_seed: u64) -> Env {
     Env {
-        network: wires.network(),
+        network: net.network(),
         clock: Rc::new(SystemClock::new()),
-        entropy: Entropy::from_seed(seed),
+        entropy: Entropy::from_seed(random_seed),
         runtime: Rc::new(IdleRuntime::new(Rc::new(Cell::new(Duration::ZERO)))),
         data_plane: Rc::new(NoDataPlane),
-        prober: Rc::new(NetworkProber::new(wires.network())),
+        prober: Rc::new(NetworkProber::new(net.network())),
         machine: Rc::new(NoMachine),
         objects: None,
         checkpoint: Rc::new(NoCheckpoint),
         cloud: Rc::new(NoCloud),
-        workers: Workers::none(),
+        workers: WorkerThreads::none(),
     }
 }
 
 impl Host {
-    /// Starts a node. `seed` initialises the node's random numbers, and must be different for each start.
-    pub(crate) async fn start(wires: &Wires, options: Options, seed: u64) -> Self {
-        Self::start_in(env(wires, seed), options).await
+    /// Starts a node. `random_seed` must be different for each start, because it determines the node's id.
+    pub(crate) async fn start(net: &TestNet, options: Options, random_seed: u64) -> Self {
+        Self::start_in(env(net, random_seed), options).await
     }
 
     /// Like [`Self::start`], with this environment.
@@ -129,26 +130,28 @@ impl Host {
         let api = options.api.clone();
         let (node_sender, node_receiver) = oneshot::channel();
         let tasks = tokio::task::spawn_local(async move {
-            let running = async {
+            let node_task = async {
                 let node = node::start(env, options).await;
                 let _ = node_sender.send(node);
                 std::future::pending::<()>().await;
             };
-            LocalSet::new().run_until(running).await;
+            LocalSet::new().run_until(node_task).await;
         });
         let node = node_receiver.await.unwrap().unwrap();
         Self { node, api, tasks }
     }
 
     /// A client of the node's API.
-    pub(crate) fn client(&self, wires: &Wires) -> Client {
-        Client::new(wires.network(), self.api.clone())
+    pub(crate) fn client(&self, net: &TestNet) -> Client {
+        Client::new(net.network(), self.api.clone())
     }
 
     /// Whether the node leads.
     pub(crate) fn leads(&self) -> bool {
-        let known = self.node.cluster_view.borrow();
-        known.as_ref().is_some_and(|known| known.soft_state.leads)
+        let replica = self.node.cluster_view.borrow();
+        replica
+            .as_ref()
+            .is_some_and(|replica| replica.soft_state.leads)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Test doubles for actor tests: in-memory networks, hosts that can be stopped, and a runtime that runs nothing.
 //!
-//! Here a host responds, stays silent or is gone. Only the simulation (`sim/`) tests faults inside a stream.
+//! With these doubles, a host responds, stays silent or is gone. Faults inside a stream, such as lost data, are tested
+//! only in the simulation (`sim/`).
 
 pub(crate) mod host;
 pub(crate) mod network;

@@ -1,8 +1,7 @@
 //! An in-memory network: streams between addresses in one process.
 //!
-//! A connection is refused if nothing listens at the address, or if either node is cut off. Data is never lost; only
-//! the simulation tests lost data. [`Wires::network_as`] gives a node a role, such as member or worker. Other nodes
-//! trust that role without TLS.
+//! A connection is refused if nothing listens at the address, or if either node is cut off. Data is never lost.
+//! [`TestNet::network_as`] gives a node a role, such as member or worker. Other nodes trust that role without TLS.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,60 +14,66 @@ use kagero_trust::{ADMINS, ClusterSecret};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
-use crate::env::network::{BoxStream, Certificate, Listener, Network, Remote, Speaker};
+use crate::env::network::{BoxStream, Certificate, Listener, Network, PeerRole, Remote};
 
-/// Bytes in transit in each direction of a stream.
-const STREAM_BYTES: usize = 64 << 10;
+/// The size of a stream's buffer in each direction, in bytes.
+const STREAM_BUFFER_BYTES: usize = 64 << 10;
 
-/// A network. Clones are the same network.
+/// An in-memory network. All clones refer to the same network.
 #[derive(Clone, Default)]
-pub(crate) struct Wires {
+pub(crate) struct TestNet {
     listeners: Rc<RefCell<Listeners>>,
     /// The addresses of nodes that are cut off. Such a node can connect only to itself. Open connections stay open.
     pub(crate) cut_off: Rc<RefCell<BTreeSet<String>>>,
 }
 
-/// The listeners by address. Each has a channel for new connections (with the client's role), and its own role.
-type Listeners = BTreeMap<String, (mpsc::UnboundedSender<(DuplexStream, Speaker)>, Speaker)>;
+/// The listeners by address. Each value has two parts: a channel that delivers new connections together with the
+/// client's role, and the role of the listening node.
+type Listeners = BTreeMap<String, (mpsc::UnboundedSender<(DuplexStream, PeerRole)>, PeerRole)>;
 
-impl Wires {
+impl TestNet {
     /// This network, for a node's environment.
     pub(crate) fn network(&self) -> Rc<dyn Network> {
         Rc::new(self.clone())
     }
 
-    /// The same network, as seen by the node at this address, which may be cut off.
+    /// The same network, as seen by the node at `own_address`. A test can cut this node off through `cut_off`.
     pub(crate) fn network_of(&self, own_address: String) -> Rc<dyn Network> {
-        let wires = self.clone();
-        Rc::new(NodeNetwork { wires, own_address })
+        let net = self.clone();
+        Rc::new(NodeNetwork { net, own_address })
     }
 
-    /// The same network, as seen by a node with the role `speaker`. The node gets `secret` only if it is a member.
-    pub(crate) fn network_as(&self, speaker: Speaker, secret: &ClusterSecret) -> Rc<dyn Network> {
+    /// The same network, as seen by a node with the role `peer_role`. The node gets `secret` only if it is a member.
+    pub(crate) fn network_as(
+        &self,
+        peer_role: PeerRole,
+        secret: &ClusterSecret,
+    ) -> Rc<dyn Network> {
         Rc::new(AuthenticatedNetwork {
-            wires: self.clone(),
-            secret: (speaker == Speaker::Member).then(|| secret.clone()),
-            speaker,
+            net: self.clone(),
+            secret: (peer_role == PeerRole::Member).then(|| secret.clone()),
+            peer_role,
         })
     }
 
-    fn open_stream(&self, address: &str, speaker: Speaker) -> io::Result<(BoxStream, Speaker)> {
+    /// Connects as a node with the role `peer_role`. Returns the stream and the role of the listening node.
+    fn open_stream(&self, address: &str, peer_role: PeerRole) -> io::Result<(BoxStream, PeerRole)> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listener = self.listeners.borrow().get(address).cloned();
-        let (client_end, server_end) = duplex(STREAM_BYTES);
+        let (client_end, server_end) = duplex(STREAM_BUFFER_BYTES);
         let (listener, listener_role) = listener.ok_or_else(refused)?;
-        let sent = listener.send((server_end, speaker));
+        let sent = listener.send((server_end, peer_role));
         sent.map_err(|_| refused())?;
         Ok((Box::new(client_end), listener_role))
     }
 
-    fn bind(&self, address: &str, speaker: Speaker) -> io::Result<Box<dyn Listener>> {
+    fn bind(&self, address: &str, peer_role: PeerRole) -> io::Result<Box<dyn Listener>> {
         let (sender, incoming) = mpsc::unbounded_channel();
         let local = address.parse().map_err(io::Error::other)?;
         let previous = self
             .listeners
             .borrow_mut()
-            .insert(address.to_owned(), (sender, speaker));
+            .insert(address.to_owned(), (sender, peer_role));
         if previous.is_some_and(|(earlier, _)| !earlier.is_closed()) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
@@ -78,26 +83,26 @@ impl Wires {
 
 /// The network of an authenticated node.
 struct AuthenticatedNetwork {
-    wires: Wires,
-    speaker: Speaker,
+    net: TestNet,
+    peer_role: PeerRole,
     secret: Option<ClusterSecret>,
 }
 
 #[async_trait(?Send)]
 impl Network for AuthenticatedNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.wires.bind(address, self.speaker.clone())
+        self.net.bind(address, self.peer_role.clone())
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         match self.connect_to_any(address).await? {
-            (stream, Speaker::Member) => Ok(stream),
+            (stream, PeerRole::Member) => Ok(stream),
             _ => Err(io::Error::other("no member answers there")),
         }
     }
 
-    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
-        self.wires.open_stream(address, self.speaker.clone())
+    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, PeerRole)> {
+        self.net.open_stream(address, self.peer_role.clone())
     }
 
     fn secret(&self) -> Option<ClusterSecret> {
@@ -108,12 +113,13 @@ impl Network for AuthenticatedNetwork {
         self.secret.is_none()
     }
 
-    /// All clients are administrators.
-    fn greet_clients(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+    /// Treats every API client as an administrator.
+    fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(AdminListener(listener))
     }
 }
 
+/// A listener that gives every client an administrator's certificate.
 struct AdminListener(Box<dyn Listener>);
 
 #[async_trait(?Send)]
@@ -141,44 +147,44 @@ impl Listener for AdminListener {
 
 /// The network of a node that may be cut off.
 struct NodeNetwork {
-    wires: Wires,
+    net: TestNet,
     own_address: String,
 }
 
 #[async_trait(?Send)]
 impl Network for NodeNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.wires.listen(address).await
+        self.net.listen(address).await
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         if self.own_address == address {
-            return Ok(self.wires.open_stream(address, Speaker::Member)?.0);
+            return Ok(self.net.open_stream(address, PeerRole::Member)?.0);
         }
-        if self.wires.cut_off.borrow().contains(&self.own_address) {
+        if self.net.cut_off.borrow().contains(&self.own_address) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        self.wires.connect(address).await
+        self.net.connect(address).await
     }
 }
 
 #[async_trait(?Send)]
-impl Network for Wires {
+impl Network for TestNet {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.bind(address, Speaker::Member)
+        self.bind(address, PeerRole::Member)
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         if self.cut_off.borrow().contains(address) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        Ok(self.open_stream(address, Speaker::Member)?.0)
+        Ok(self.open_stream(address, PeerRole::Member)?.0)
     }
 }
 
 struct MemoryListener {
     local: SocketAddr,
-    incoming: mpsc::UnboundedReceiver<(DuplexStream, Speaker)>,
+    incoming: mpsc::UnboundedReceiver<(DuplexStream, PeerRole)>,
 }
 
 #[async_trait(?Send)]
@@ -189,9 +195,10 @@ impl Listener for MemoryListener {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         let stream = self.incoming.recv().await;
-        let (stream, speaker) = stream.ok_or_else(|| io::Error::from(io::ErrorKind::AddrInUse))?;
+        let (stream, peer_role) =
+            stream.ok_or_else(|| io::Error::from(io::ErrorKind::AddrInUse))?;
         let remote = Remote {
-            speaker,
+            peer_role,
             ..self.local.into()
         };
         Ok((Box::new(stream), remote))

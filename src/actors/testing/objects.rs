@@ -14,17 +14,17 @@ use crate::env::objects::{Objects, ObjectsError};
 #[derive(Clone, Default)]
 pub(crate) struct MemoryObjectStore {
     pub(crate) objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
-    /// All operations fail.
+    /// If true, all operations fail.
     pub(crate) broken: Rc<Cell<bool>>,
-    /// Deletions fail.
+    /// If true, deletions fail.
     pub(crate) fails_deletes: Rc<Cell<bool>>,
     /// Every operation takes this long.
     pub(crate) delay: Rc<Cell<Duration>>,
-    /// Writes are stored, but return an error.
+    /// If true, writes are stored, but return an error.
     pub(crate) loses_responses: Rc<Cell<bool>>,
     /// Writes are stored, but return only after this delay.
     pub(crate) response_delay: Rc<Cell<Duration>>,
-    /// Reads fail.
+    /// If true, reads fail.
     pub(crate) unreadable: Rc<Cell<bool>>,
     /// Number of operations so far.
     pub(crate) operation_count: Rc<Cell<usize>>,
@@ -53,6 +53,7 @@ impl MemoryObjectStore {
         *content = damaged.into();
     }
 
+    /// Counts an operation and waits for `delay`. Fails if the test has injected a failure for this operation.
     async fn begin_operation(
         &self,
         operation: &'static str,
@@ -60,12 +61,12 @@ impl MemoryObjectStore {
     ) -> Result<(), ObjectsError> {
         self.operation_count.set(self.operation_count.get() + 1);
         tokio::time::sleep(self.delay.get()).await;
-        let broken = match operation {
+        let should_fail = match operation {
             "delete" => self.fails_deletes.get(),
             "read" => self.unreadable.get(),
             _ => false,
         };
-        if !(broken || self.broken.get()) {
+        if !(should_fail || self.broken.get()) {
             return Ok(());
         }
         Err(self.error(operation, name, "out of order"))

@@ -7,14 +7,14 @@ use actix::prelude::*;
 use prometheus::Registry;
 
 use crate::actors::metrics::RaftMetrics;
-use crate::actors::raft::peer::{ProgressListeners, Published, RaftPeer, SendEnvelopes};
+use crate::actors::raft::peer::{PeerListeners, Published, RaftPeer, SendEnvelopes};
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
 use crate::raft::{ClusterId, Config, Message, PeerId};
 
-/// What a peer has sent.
+/// A record of what a peer has sent.
 #[derive(Debug, Default)]
-pub(crate) struct Sent {
+pub(crate) struct SendRecord {
     /// Number of envelopes sent.
     pub(crate) envelopes: Cell<usize>,
     /// Whether the peer has sent [`Message::Idle`].
@@ -25,18 +25,18 @@ pub(crate) struct Sent {
     pub(crate) published: RefCell<Option<ClusterId>>,
 }
 
-/// Receives what a peer sends, and counts it.
-struct Sink(Rc<Sent>);
+/// An actor that receives what a peer sends, and updates the [`SendRecord`].
+struct Recorder(Rc<SendRecord>);
 
-impl Actor for Sink {
+impl Actor for Recorder {
     type Context = Context<Self>;
 }
 
-impl Handler<SendEnvelopes> for Sink {
+impl Handler<SendEnvelopes> for Recorder {
     type Result = ();
 
     fn handle(&mut self, sent: SendEnvelopes, _: &mut Self::Context) {
-        let Sent {
+        let SendRecord {
             envelopes,
             reachable,
             ..
@@ -50,7 +50,7 @@ impl Handler<SendEnvelopes> for Sink {
     }
 }
 
-impl Handler<Published> for Sink {
+impl Handler<Published> for Recorder {
     type Result = ();
 
     fn handle(&mut self, published: Published, _: &mut Self::Context) {
@@ -60,16 +60,16 @@ impl Handler<Published> for Sink {
 
 /// Starts a peer whose messages are discarded.
 pub(crate) fn silent_peer() -> Addr<RaftPeer> {
-    counted_peer().0
+    recorded_peer().0
 }
 
 /// Like [`silent_peer`], and also returns a record of what the peer sends.
-pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
+pub(crate) fn recorded_peer() -> (Addr<RaftPeer>, Rc<SendRecord>) {
     let record = Rc::default();
-    let sink = Sink(Rc::clone(&record)).start();
-    let listeners = ProgressListeners {
-        send: sink.clone().recipient(),
-        published: sink.recipient(),
+    let recorder = Recorder(Rc::clone(&record)).start();
+    let listeners = PeerListeners {
+        send: recorder.clone().recipient(),
+        published: recorder.recipient(),
         leader_listeners: Vec::new(),
     };
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_seed(1));

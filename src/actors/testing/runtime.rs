@@ -16,16 +16,17 @@ use crate::env::runtime::{
     StartedSandbox, StopError, VersionError, VolumeError,
 };
 
-/// The runtime.
+/// A runtime that runs no containers.
 pub(crate) struct IdleRuntime {
     changed: watch::Sender<u64>,
+    /// How long `version` and `list` take.
     delay: Rc<Cell<Duration>>,
     /// How long a sandbox takes to start. With `None` it never starts.
     pub(crate) sandbox_start_delay: Option<Duration>,
     /// The sandboxes and containers that `list` returns.
     pub(crate) inventory: Inventory,
     /// If true, `usage` never returns.
-    pub(crate) hides_usage: bool,
+    pub(crate) usage_hangs: bool,
     /// If set, `use_pod_range` fails with this message.
     pub(crate) network_problem: Option<String>,
     /// The UIDs of the pods for which `start_sandbox` was called.
@@ -41,7 +42,7 @@ impl IdleRuntime {
             delay,
             sandbox_start_delay: None,
             inventory: Inventory::default(),
-            hides_usage: false,
+            usage_hangs: false,
             network_problem: None,
             started_sandboxes: Rc::default(),
         }
@@ -89,10 +90,10 @@ impl ContainerRuntime for IdleRuntime {
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
         let uid = spec.pod.uid.clone();
         self.started_sandboxes.borrow_mut().push(uid.clone());
-        let Some(time) = self.sandbox_start_delay else {
+        let Some(start_delay) = self.sandbox_start_delay else {
             return std::future::pending().await;
         };
-        tokio::time::sleep(time).await;
+        tokio::time::sleep(start_delay).await;
         let (id, ips) = (uid, Vec::new());
         Ok(StartedSandbox { id, ips })
     }
@@ -142,7 +143,7 @@ impl ContainerRuntime for IdleRuntime {
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        if self.hides_usage {
+        if self.usage_hangs {
             return std::future::pending().await;
         }
         Ok(Vec::new())

@@ -1,4 +1,5 @@
-//! Test doubles for tasks that sign something: a network with a secret, and an actor that receives the writes.
+//! Test doubles for tasks that sign tokens or certificates: a network that provides the cluster's secret, and an actor
+//! that receives the task's writes.
 
 use std::io;
 
@@ -12,10 +13,10 @@ use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::{Reply, Request, Status};
 
 /// A network that provides a cluster secret, but can neither listen nor connect.
-pub(crate) struct Secured;
+pub(crate) struct TlsNetwork;
 
 #[async_trait(?Send)]
-impl Network for Secured {
+impl Network for TlsNetwork {
     async fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -30,13 +31,13 @@ impl Network for Secured {
 }
 
 /// Forwards the submitted writes to a test.
-pub(crate) struct Writes(pub(crate) mpsc::UnboundedSender<Request>);
+pub(crate) struct WriteRecorder(pub(crate) mpsc::UnboundedSender<Request>);
 
-impl Actor for Writes {
+impl Actor for WriteRecorder {
     type Context = Context<Self>;
 }
 
-impl Handler<Submit> for Writes {
+impl Handler<Submit> for WriteRecorder {
     type Result = MessageResult<Submit>;
 
     fn handle(&mut self, Submit(requests): Submit, _ctx: &mut Self::Context) -> Self::Result {

@@ -1,12 +1,12 @@
-//! A fake node that only responds with its identity.
+//! A fake seed (a node that others contact to join a cluster). It only responds with its identity.
 
 use crate::actors::protocol::dial::greet;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 
 /// Listens at the peer address of `identity`, and answers every `Call::Who` with `identity`.
-pub(crate) fn serve_identity(wires: &Wires, identity: Identity) {
-    let network = wires.network();
+pub(crate) fn serve_identity(net: &TestNet, identity: Identity) {
+    let network = net.network();
     tokio::task::spawn_local(async move {
         let listening = network.listen(&identity.contact.address);
         let mut listener = listening.await.unwrap();

@@ -1,4 +1,4 @@
-//! Helpers with which a test writes a cluster's state directly, and publishes that state to a node's actors.
+//! Test helpers that write directly to a [`Store`], and turn the store into the [`ClusterView`] that actors read.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(crate) fn write(store: &mut Store, key: &str, value: Option<&str>) {
     });
 }
 
-/// The state as the Raft peer of node `id` publishes it.
+/// Returns the view of `store` that the Raft peer of node `id` would publish in this role.
 pub(crate) fn published(store: &Store, id: PeerId, role: Role) -> ClusterView {
     let soft_state = SoftState {
         cluster: ClusterId { id: 1, epoch: 0 },

@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Duration;
 
 use crate::actors::testing::host::{Host, env, eventually, options, peer_address, retry_until_ok};
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::cli::client::{Client, ClientError};
 use crate::env::network::{BoxStream, Listener, Network};
 
@@ -24,7 +24,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// The client's timeout. It is longer than the time for which a node retries a write.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Faults of the connections that a machine opened. The connections never break.
+/// Faults that a test injects into a machine's outgoing connections. A faulty connection hangs, but stays open.
 #[derive(Default)]
 struct Faults {
     /// The machine receives nothing from these addresses.
@@ -35,7 +35,7 @@ struct Faults {
 
 /// The network of a machine with faults.
 struct FaultyNetwork {
-    wires: Wires,
+    net: TestNet,
     faults: Rc<Faults>,
 }
 
@@ -48,12 +48,12 @@ struct FaultyStream {
 #[async_trait(?Send)]
 impl Network for FaultyNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.wires.listen(address).await
+        self.net.listen(address).await
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         Ok(Box::new(FaultyStream {
-            inner: self.wires.connect(address).await?,
+            inner: self.net.connect(address).await?,
             address: address.to_owned(),
             faults: self.faults.clone(),
         }))
@@ -97,10 +97,9 @@ impl AsyncWrite for FaultyStream {
 /// A cluster of three nodes: the leader, the entry node that receives the client's requests, and an observer through
 /// which the test reads the state.
 struct TestCluster {
-    wires: Wires,
+    net: TestNet,
     leader: Host,
-    /// The leader's faults.
-    faults: Rc<Faults>,
+    leader_faults: Rc<Faults>,
     entry: Host,
     /// After a call of this function, the entry node receives nothing from the leader.
     block_leader_responses: Box<dyn Fn()>,
@@ -109,13 +108,13 @@ struct TestCluster {
 
 impl TestCluster {
     async fn start(seed: u64) -> Self {
-        let wires = Wires::default();
+        let net = TestNet::default();
         let mut hosts = Vec::new();
         for number in 1..=3 {
             let faults = Rc::<Faults>::default();
-            let mut node_env = env(&wires, seed + u64::from(number));
+            let mut node_env = env(&net, seed + u64::from(number));
             node_env.network = Rc::new(FaultyNetwork {
-                wires: wires.clone(),
+                net: net.clone(),
                 faults: faults.clone(),
             });
             let host = Host::start_in(node_env, options(number)).await;
@@ -124,19 +123,19 @@ impl TestCluster {
         let leads = |(host, ..): &(Host, _, _)| host.leads();
         eventually("a leader", || hosts.iter().any(leads)).await;
         let leader_index = hosts.iter().position(leads).unwrap();
-        let (leader, faults, number) = hosts.remove(leader_index);
+        let (leader, leader_faults, leader_number) = hosts.remove(leader_index);
         let (entry, entry_faults, _) = hosts.remove(0);
         let (observer, ..) = hosts.remove(0);
         let cluster = Self {
-            wires,
+            net,
             leader,
-            faults,
+            leader_faults,
             entry,
             block_leader_responses: Box::new(move || {
                 entry_faults
                     .blocked_senders
                     .borrow_mut()
-                    .insert(peer_address(number));
+                    .insert(peer_address(leader_number));
             }),
             observer,
         };
@@ -149,18 +148,18 @@ impl TestCluster {
 
     /// A client of the entry node.
     fn client(&self) -> Client {
-        self.entry.client(&self.wires).with_deadline(TIMEOUT)
+        self.entry.client(&self.net).with_timeout(TIMEOUT)
     }
 
-    fn create(&self) -> JoinHandle<Result<Value, ClientError>> {
+    fn spawn_create(&self) -> JoinHandle<Result<Value, ClientError>> {
         let client = self.client();
         let object = json!({ "metadata": { "generateName": "made-" }, "data": { "a": "b" } });
         spawn_local(async move { client.post(CONFIG_MAPS, &object).await })
     }
 
-    /// All objects that were created so far, read through the observer.
-    async fn created(&self) -> Vec<Value> {
-        let client = self.observer.client(&self.wires);
+    /// All objects that [`Self::spawn_create`] has created so far, read through the observer.
+    async fn created_objects(&self) -> Vec<Value> {
+        let client = self.observer.client(&self.net);
         let list = retry_until_ok("a list", || client.get(CONFIG_MAPS)).await;
         let mut items = list["items"].as_array().unwrap().clone();
         let name = |item: &Value| item["metadata"]["name"].as_str().unwrap().to_owned();
@@ -169,28 +168,33 @@ impl TestCluster {
     }
 
     /// Starts a create request, and waits until it is committed. The leader's response does not reach the entry node.
-    async fn create_unanswered(&self) -> JoinHandle<Result<Value, ClientError>> {
+    async fn commit_create_without_response(&self) -> JoinHandle<Result<Value, ClientError>> {
         (self.block_leader_responses)();
-        let creating = self.create();
-        retry_until_ok("the commit", async || match self.created().await.len() {
-            1 => Ok(()),
-            count => Err(count),
+        let create_task = self.spawn_create();
+        retry_until_ok("the commit", async || {
+            match self.created_objects().await.len() {
+                1 => Ok(()),
+                count => Err(count),
+            }
         })
         .await;
         assert!(
-            !creating.is_finished(),
+            !create_task.is_finished(),
             "the request should still be waiting"
         );
-        creating
+        create_task
     }
 
     /// Checks that exactly one object was created, and that the client received that object.
-    async fn assert_created_once(&self, creating: JoinHandle<Result<Value, ClientError>>) {
-        let response = creating.await.unwrap().unwrap();
-        let created = self.created().await;
-        assert_eq!(created.len(), 1, "{created:?}");
+    async fn assert_created_once(&self, create_task: JoinHandle<Result<Value, ClientError>>) {
+        let response = create_task.await.unwrap().unwrap();
+        let created_objects = self.created_objects().await;
+        assert_eq!(created_objects.len(), 1, "{created_objects:?}");
         for field in ["name", "uid", "resourceVersion", "creationTimestamp"] {
-            assert_eq!(response["metadata"][field], created[0]["metadata"][field]);
+            assert_eq!(
+                response["metadata"][field],
+                created_objects[0]["metadata"][field]
+            );
         }
         assert_eq!(
             (&response["kind"], &response["data"]["a"]),
@@ -199,27 +203,28 @@ impl TestCluster {
     }
 }
 
-/// Random seeds. With one seed the entry node becomes the next leader, and with the other seed the observer does.
-const SEEDS: [u64; 2] = [10, 20];
+/// With one of these seeds, the entry node becomes the next leader. With the other, the observer becomes the leader.
+const RANDOM_SEEDS: [u64; 2] = [10, 20];
 
 #[actix::test]
 async fn a_create_is_answered_if_its_leader_dies_before_responding() {
     tokio::time::pause();
-    for seed in SEEDS {
+    for seed in RANDOM_SEEDS {
         let mut cluster = TestCluster::start(seed).await;
-        let creating = cluster.create_unanswered().await;
-        let other = Host::start(&cluster.wires, options(4), 4).await;
+        let create_task = cluster.commit_create_without_response().await;
+        // Kill the leader by dropping its `Host`. A new node replaces it.
+        let other = Host::start(&cluster.net, options(4), 4).await;
         drop(std::mem::replace(&mut cluster.leader, other));
-        cluster.assert_created_once(creating).await;
+        cluster.assert_created_once(create_task).await;
     }
 }
 
 #[actix::test]
 async fn a_create_is_answered_if_leadership_is_transferred_before_the_response() {
     tokio::time::pause();
-    for seed in SEEDS {
+    for seed in RANDOM_SEEDS {
         let mut cluster = TestCluster::start(seed).await;
-        let creating = cluster.create_unanswered().await;
+        let create_task = cluster.commit_create_without_response().await;
         assert!(
             cluster
                 .leader
@@ -227,19 +232,19 @@ async fn a_create_is_answered_if_leadership_is_transferred_before_the_response()
                 .transfer_leadership(Duration::from_secs(1))
                 .await
         );
-        cluster.assert_created_once(creating).await;
+        cluster.assert_created_once(create_task).await;
     }
 }
 
 #[actix::test]
 async fn the_next_leader_commits_a_create_that_the_old_leader_could_not_commit() {
     tokio::time::pause();
-    for seed in SEEDS {
+    for seed in RANDOM_SEEDS {
         let cluster = TestCluster::start(seed).await;
         (cluster.block_leader_responses)();
-        cluster.faults.is_sending_blocked.set(true);
-        let creating = cluster.create();
-        cluster.assert_created_once(creating).await;
+        cluster.leader_faults.is_sending_blocked.set(true);
+        let create_task = cluster.spawn_create();
+        cluster.assert_created_once(create_task).await;
         assert!(!cluster.leader.leads());
     }
 }
@@ -250,18 +255,18 @@ async fn a_delete_is_answered_though_its_object_is_gone_already() {
     let mut cluster = TestCluster::start(30).await;
     (cluster.block_leader_responses)();
     let (client, path) = (cluster.client(), format!("{CONFIG_MAPS}/first"));
-    let deleting = spawn_local({
+    let delete_task = spawn_local({
         let path = path.clone();
         async move { client.delete(&path).await }
     });
-    let observer = cluster.observer.client(&cluster.wires);
+    let observer = cluster.observer.client(&cluster.net);
     retry_until_ok("the commit", async || match observer.get(&path).await {
         Err(error) if error.code() == Some(404) => Ok(()),
         other => Err(other),
     })
     .await;
     assert!(
-        !deleting.is_finished(),
+        !delete_task.is_finished(),
         "the request should still be waiting"
     );
     assert!(
@@ -271,13 +276,13 @@ async fn a_delete_is_answered_though_its_object_is_gone_already() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    let response = deleting.await.unwrap().unwrap();
+    let response = delete_task.await.unwrap().unwrap();
     assert_eq!(response["status"], "Success", "{response}");
 }
 
 /// Posts a ConfigMap, and returns the raw HTTP response with its headers.
-async fn post(wires: &Wires, api: &str, object: &Value) -> String {
-    let mut stream = wires.network().connect(api).await.unwrap();
+async fn post_raw(net: &TestNet, api: &str, object: &Value) -> String {
+    let mut stream = net.network().connect(api).await.unwrap();
     let body = object.to_string();
     let head = format!(
         "POST {CONFIG_MAPS} HTTP/1.1\r\nHost: {api}\r\nConnection: close\r\n\
@@ -298,15 +303,15 @@ const LARGE_BYTES: usize = 200_000;
 async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
     tokio::time::pause();
     let cluster = TestCluster::start(40).await;
-    cluster.faults.is_sending_blocked.set(true);
+    cluster.leader_faults.is_sending_blocked.set(true);
     let large = "x".repeat(LARGE_BYTES);
     let mut writes = Vec::new();
     for number in 0..100 {
-        let (wires, api) = (cluster.wires.clone(), cluster.leader.api.clone());
+        let (net, api) = (cluster.net.clone(), cluster.leader.api.clone());
         let name = format!("large-{number}");
         let object = json!({ "metadata": { "name": name }, "data": { "a": large } });
         writes.push(spawn_local(
-            async move { post(&wires, &api, &object).await },
+            async move { post_raw(&net, &api, &object).await },
         ));
     }
     let refused_count = || writes.iter().filter(|write| write.is_finished()).count();

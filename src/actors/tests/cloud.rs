@@ -9,16 +9,16 @@ use async_trait::async_trait;
 use tokio::time::{Duration, sleep};
 
 use crate::actors::testing::host::{Host, env, eventually, options};
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::control::machines::PoolSize;
-use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, Started};
+use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer};
 use crate::node::Options;
 
-/// How long a test waits. It is several times the delay before an automatic recovery.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a test waits to see whether a recovery begins. It is several times the delay before an automatic recovery.
+const WAIT_TIME: Duration = Duration::from_secs(60);
 
-/// A cloud that holds either the ids of the machines that are gone, or an error that every query returns.
+/// A fake cloud. The test stores `Ok` with the ids of the machines that are gone, or `Err` to make every query fail.
 #[derive(Clone)]
 struct FakeCloud(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
 
@@ -68,41 +68,41 @@ impl Cloud for FakeCloud {
         Ok(Some(machines.collect()))
     }
 
-    async fn start(&self, machine: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
         if let Ok(gone) = &mut *self.0.borrow_mut() {
             gone.remove(&machine.id);
         }
-        Ok(Started::Yes)
+        Ok(StartAnswer::Yes)
     }
 }
 
 /// Starts a node with this cloud, and with an object store in which the node can claim epochs.
 async fn start_node(
-    wires: &Wires,
+    net: &TestNet,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     options: Options,
 ) -> Host {
-    let mut env = env(wires, options.machine_id.bytes().map(u64::from).sum());
+    let mut env = env(net, options.machine_id.bytes().map(u64::from).sum());
     env.cloud = Rc::new(cloud.clone());
     env.objects = Some(bucket.as_objects());
     Host::start_in(env, options).await
 }
 
-/// Three nodes that may vote, with or without `--auto-recover`.
+/// Starts three voters, with or without `--auto-recover`.
 async fn start_three(
-    wires: &Wires,
+    net: &TestNet,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     auto_recover: bool,
 ) -> Vec<Host> {
     let change = |options: &mut Options| options.auto_recover = auto_recover;
-    start_three_with(wires, cloud, bucket, change).await
+    start_three_with(net, cloud, bucket, change).await
 }
 
-/// Three nodes that may vote, with these changes to their options.
+/// Starts three voters. `change` modifies the options of each node.
 async fn start_three_with(
-    wires: &Wires,
+    net: &TestNet,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     change: impl Fn(&mut Options),
@@ -111,13 +111,13 @@ async fn start_three_with(
     for number in 1..=3 {
         let mut options = options(number);
         change(&mut options);
-        hosts.push(start_node(wires, cloud, bucket, options).await);
+        hosts.push(start_node(net, cloud, bucket, options).await);
     }
     let has_three_voters = |host: &Host| {
-        let known = host.node.cluster_view.borrow();
-        let voters = known
+        let replica = host.node.cluster_view.borrow();
+        let voters = replica
             .as_ref()
-            .map(|known| known.soft_state.configuration.voters.len());
+            .map(|replica| replica.soft_state.configuration.voters.len());
         voters == Some(3)
     };
     eventually("three voters", || hosts.iter().all(has_three_voters)).await;
@@ -125,10 +125,10 @@ async fn start_three_with(
 }
 
 fn epoch(host: &Host) -> u64 {
-    let known = host.node.cluster_view.borrow();
-    known
+    let replica = host.node.cluster_view.borrow();
+    replica
         .as_ref()
-        .map_or(0, |known| known.soft_state.cluster.epoch)
+        .map_or(0, |replica| replica.soft_state.cluster.epoch)
 }
 
 fn machine_ids(numbers: &[u16]) -> BTreeSet<String> {
@@ -139,12 +139,12 @@ fn machine_ids(numbers: &[u16]) -> BTreeSet<String> {
 #[actix::test]
 async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     tokio::time::pause();
-    let (wires, cloud, bucket) = (
-        Wires::default(),
+    let (net, cloud, bucket) = (
+        TestNet::default(),
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = start_three(&wires, &cloud, &bucket, true).await;
+    let mut hosts = start_three(&net, &cloud, &bucket, true).await;
     hosts.truncate(1);
     for response in [
         Ok(machine_ids(&[])),
@@ -152,7 +152,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
         Err(CloudError("busy".into())),
     ] {
         *cloud.0.borrow_mut() = response;
-        sleep(TIMEOUT).await;
+        sleep(WAIT_TIME).await;
         assert_eq!(
             epoch(&hosts[0]),
             0,
@@ -167,26 +167,26 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
 #[actix::test]
 async fn no_recovery_begins_while_an_unreachable_node_may_still_have_a_leader() {
     tokio::time::pause();
-    let (wires, cloud, bucket) = (
-        Wires::default(),
+    let (net, cloud, bucket) = (
+        TestNet::default(),
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = start_three(&wires, &cloud, &bucket, true).await;
+    let mut hosts = start_three(&net, &cloud, &bucket, true).await;
     let mut worker = options(4);
     worker.seeds = options(1).seeds;
     worker.may_vote = false;
-    let worker = start_node(&wires, &cloud, &bucket, worker).await;
+    let worker = start_node(&net, &cloud, &bucket, worker).await;
     let is_registered = || {
-        let known = hosts[0].node.cluster_view.borrow();
-        let view = known.as_ref().map(|known| known.view.clone());
+        let replica = hosts[0].node.cluster_view.borrow();
+        let view = replica.as_ref().map(|replica| replica.view.clone());
         view.is_some_and(|view| view.get("nodes//n4").is_some())
     };
     eventually("the worker is registered", is_registered).await;
     drop(worker);
     hosts.truncate(1);
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
-    sleep(TIMEOUT).await;
+    sleep(WAIT_TIME).await;
     assert_eq!(epoch(&hosts[0]), 0, "the worker should block a recovery");
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
@@ -195,55 +195,55 @@ async fn no_recovery_begins_while_an_unreachable_node_may_still_have_a_leader() 
 #[actix::test]
 async fn no_recovery_begins_without_the_auto_recover_flag() {
     tokio::time::pause();
-    let (wires, cloud, bucket) = (
-        Wires::default(),
+    let (net, cloud, bucket) = (
+        TestNet::default(),
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = start_three(&wires, &cloud, &bucket, false).await;
+    let mut hosts = start_three(&net, &cloud, &bucket, false).await;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     hosts.truncate(1);
-    sleep(TIMEOUT).await;
+    sleep(WAIT_TIME).await;
     assert_eq!(epoch(&hosts[0]), 0);
 }
 
 #[actix::test]
 async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     tokio::time::pause();
-    let (wires, cloud, bucket) = (
-        Wires::default(),
+    let (net, cloud, bucket) = (
+        TestNet::default(),
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = start_three(&wires, &cloud, &bucket, false).await;
+    let mut hosts = start_three(&net, &cloud, &bucket, false).await;
     let mut fourth = options(4);
     fourth.seeds = options(1).seeds;
-    let fourth = start_node(&wires, &cloud, &bucket, fourth).await;
+    let fourth = start_node(&net, &cloud, &bucket, fourth).await;
     let has_replica = |host: &Host| host.node.cluster_view.borrow().is_some();
     eventually("a standby", || has_replica(&fourth)).await;
-    sleep(TIMEOUT).await;
-    let lost = usize::from(hosts[0].leads());
-    let id = hosts[lost].node.id;
-    *cloud.0.borrow_mut() = Ok(machine_ids(&[u16::try_from(lost).unwrap() + 1]));
-    drop(hosts.remove(lost));
+    sleep(WAIT_TIME).await;
+    let follower_index = usize::from(hosts[0].leads());
+    let id = hosts[follower_index].node.id;
+    *cloud.0.borrow_mut() = Ok(machine_ids(&[u16::try_from(follower_index).unwrap() + 1]));
+    drop(hosts.remove(follower_index));
     let start_time = tokio::time::Instant::now();
     let is_replaced = |host: &Host| {
-        let known = host.node.cluster_view.borrow();
-        let configuration = known
+        let replica = host.node.cluster_view.borrow();
+        let configuration = replica
             .as_ref()
-            .map(|known| known.soft_state.configuration.clone());
+            .map(|replica| replica.soft_state.configuration.clone());
         configuration.is_some_and(|config| {
             !config.is_voter(id) && config.voters.len() == 3 && !config.is_joint()
         })
     };
     eventually("a replacement voter", || is_replaced(&fourth)).await;
     let elapsed = start_time.elapsed();
-    // The voter stays removed, although its Node is still ready for some seconds.
+    // The lost voter must not be added again, although its Node object stays Ready for some seconds.
     let is_member = |host: &Host| {
-        let known = host.node.cluster_view.borrow();
-        known
+        let replica = host.node.cluster_view.borrow();
+        replica
             .as_ref()
-            .is_some_and(|known| known.soft_state.configuration.is_member(id))
+            .is_some_and(|replica| replica.soft_state.configuration.is_member(id))
     };
     for _ in 0..90 {
         assert!(!is_member(&fourth), "the lost voter was added again");
@@ -255,8 +255,8 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
 #[actix::test]
 async fn a_surviving_node_restarts_the_machines_that_the_cloud_evicted() {
     tokio::time::pause();
-    let (wires, cloud, bucket) = (
-        Wires::default(),
+    let (net, cloud, bucket) = (
+        TestNet::default(),
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
@@ -265,48 +265,51 @@ async fn a_surviving_node_restarts_the_machines_that_the_cloud_evicted() {
         options.machines.pools = [("main".to_owned(), pool_size)].into();
         options.auto_recover = true;
     };
-    let mut hosts = start_three_with(&wires, &cloud, &bucket, configure_pool).await;
+    let mut hosts = start_three_with(&net, &cloud, &bucket, configure_pool).await;
     let are_all_running = || *cloud.0.borrow() == Ok(machine_ids(&[]));
     let lose_machine = |hosts: &mut Vec<Host>, index: usize| {
-        let known = hosts[index].node.cluster_view.borrow().clone();
+        let replica = hosts[index].node.cluster_view.borrow().clone();
         let id = hosts[index].node.id;
-        let name = known.and_then(|known| known.contact(id)).unwrap().name;
+        let name = replica
+            .and_then(|replica| replica.contact(id))
+            .unwrap()
+            .name;
         let number: u16 = name.trim_start_matches('n').parse().unwrap();
         *cloud.0.borrow_mut() = Ok(machine_ids(&[number]));
         drop(hosts.remove(index));
         number
     };
-    let follower = usize::from(hosts[0].leads());
-    let follower = lose_machine(&mut hosts, follower);
+    let follower_index = usize::from(hosts[0].leads());
+    let follower_number = lose_machine(&mut hosts, follower_index);
     assert!(!are_all_running());
-    sleep(TIMEOUT).await;
+    sleep(WAIT_TIME).await;
     assert!(are_all_running(), "the leader should restart the machine");
-    let leader = usize::from(hosts[1].leads());
-    let leader = lose_machine(&mut hosts, leader);
-    sleep(TIMEOUT / 2).await;
+    let leader_index = usize::from(hosts[1].leads());
+    let leader_number = lose_machine(&mut hosts, leader_index);
+    sleep(WAIT_TIME / 2).await;
     assert!(
         !are_all_running(),
-        "the node should first wait for a leader"
+        "the last node should wait for a new leader before it starts machines"
     );
-    sleep(TIMEOUT * 2).await;
+    sleep(WAIT_TIME * 2).await;
     assert!(
         are_all_running(),
         "the last node should restart the machine"
     );
     // The cloud has restarted the machines. Start their nodes, so that the cluster can recover.
-    for number in [follower, leader] {
+    for number in [follower_number, leader_number] {
         let mut options = options(number);
         configure_pool(&mut options);
-        // Use another random seed, because no process may have the id of an earlier one.
-        let mut env = env(&wires, 10 + u64::from(number));
+        // Use a new random seed, so that this process does not get the id of an earlier process.
+        let mut env = env(&net, 10 + u64::from(number));
         env.cloud = Rc::new(cloud.clone());
         env.objects = Some(bucket.as_objects());
         hosts.push(Host::start_in(env, options).await);
     }
-    let message = format!("Started machine machine-{leader}\"");
+    let message = format!("Started machine machine-{leader_number}\"");
     let has_event = || {
-        let known = hosts[0].node.cluster_view.borrow();
-        let view = &known.as_ref().unwrap().view;
+        let replica = hosts[0].node.cluster_view.borrow();
+        let view = &replica.as_ref().unwrap().view;
         let mut events = view.range("events/kube-system/");
         events.any(|(_, event)| String::from_utf8_lossy(&event.value).contains(&message))
     };

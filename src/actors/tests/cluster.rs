@@ -1,4 +1,4 @@
-//! Tests of whole nodes on an in-memory network: they form a cluster, serve the API on every node, and survive failures.
+//! Tests of whole nodes on an in-memory network: the nodes form a cluster, serve the API, and survive failures.
 
 use actix::prelude::*;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::actors::protocol::wire::{Answer, Call};
 use crate::actors::testing::host::{
     Host, contact, env, eventually, options, peer_address, retry_until_ok,
 };
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::{Client, Patch};
 use crate::node::Options;
@@ -22,10 +22,10 @@ fn config_map(name: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { "a": "b" } })
 }
 
-async fn start_three(wires: &Wires) -> Vec<Host> {
+async fn start_three(net: &TestNet) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(Host::start(wires, options(number), number.into()).await);
+        hosts.push(Host::start(net, options(number), number.into()).await);
     }
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     hosts
@@ -39,7 +39,7 @@ async fn node_names(client: &Client) -> Vec<String> {
         .collect()
 }
 
-/// The nodes' names, once there are `count` of them.
+/// Waits until there are `count` nodes, and returns their names.
 async fn wait_for_nodes(client: &Client, count: usize) -> Vec<String> {
     retry_until_ok("all nodes", async || {
         let names = node_names(client).await;
@@ -57,19 +57,19 @@ async fn write(client: &Client, name: &str) {
     retry_until_ok("a write", || client.post(CONFIG_MAPS, object)).await;
 }
 
-/// Waits for the next event of a watch that is not a bookmark.
-async fn next_event(lines: &mut crate::cli::client::Lines) -> Value {
-    let event = lines.next(Duration::from_secs(30)).await;
+/// Waits for the next event of a watch. Bookmarks are skipped.
+async fn next_event(watch: &mut crate::cli::client::WatchStream) -> Value {
+    let event = watch.next(Duration::from_secs(30)).await;
     event.unwrap().expect("the watch should still be open")
 }
 
 #[actix::test]
 async fn three_seeds_form_a_cluster_and_each_seed_serves_the_api() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let hosts = start_three(&net).await;
     let follower = hosts.iter().find(|host| !host.leads()).unwrap();
-    let client = follower.client(&wires);
+    let client = follower.client(&net);
     let mut watch = client
         .watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=0"))
         .await
@@ -84,7 +84,7 @@ async fn three_seeds_form_a_cluster_and_each_seed_serves_the_api() {
     }
     for host in &hosts {
         let path = format!("{CONFIG_MAPS}/one");
-        let read = host.client(&wires).get(&path).await.unwrap();
+        let read = host.client(&net).get(&path).await.unwrap();
         assert_eq!(read["data"]["a"], "b");
     }
 }
@@ -92,27 +92,27 @@ async fn three_seeds_form_a_cluster_and_each_seed_serves_the_api() {
 #[actix::test]
 async fn a_cluster_survives_the_loss_of_its_leader_and_admits_the_restarted_node() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let mut hosts = start_three(&net).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
-    write(&hosts[leader].client(&wires), "before").await;
+    write(&hosts[leader].client(&net), "before").await;
     let number = u16::try_from(leader).unwrap() + 1;
     drop(hosts.remove(leader));
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
-    write(&hosts[0].client(&wires), "after").await;
+    write(&hosts[0].client(&net), "after").await;
 
-    let restarted = Host::start(&wires, options(number), 100).await;
+    let restarted = Host::start(&net, options(number), 100).await;
     let id = restarted.node.id;
-    eventually("the newcomer votes", || {
-        let known = restarted.node.cluster_view.borrow();
-        known
+    eventually("the restarted node is a member", || {
+        let replica = restarted.node.cluster_view.borrow();
+        replica
             .as_ref()
-            .is_some_and(|known| known.soft_state.configuration.contacts.contains_key(&id))
+            .is_some_and(|replica| replica.soft_state.configuration.contacts.contains_key(&id))
     })
     .await;
     for name in ["before", "after"] {
         restarted
-            .client(&wires)
+            .client(&net)
             .get(&format!("{CONFIG_MAPS}/{name}"))
             .await
             .unwrap();
@@ -122,8 +122,8 @@ async fn a_cluster_survives_the_loss_of_its_leader_and_admits_the_restarted_node
 #[actix::test]
 async fn a_leader_hands_over_before_its_process_ends() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let mut hosts = start_three(&net).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
     let mut old_leader = hosts.remove(leader);
     let pre_vote_count = |hosts: &[Host]| -> u64 {
@@ -145,7 +145,7 @@ async fn a_leader_hands_over_before_its_process_ends() {
     assert!(began.elapsed() < Duration::from_millis(100));
     assert!(!old_leader.leads());
     drop(old_leader);
-    write(&hosts[0].client(&wires), "after").await;
+    write(&hosts[0].client(&net), "after").await;
     sleep(Duration::from_secs(3)).await;
     assert_eq!(pre_vote_count(&hosts), before, "expected no election");
 }
@@ -153,30 +153,30 @@ async fn a_leader_hands_over_before_its_process_ends() {
 #[actix::test]
 async fn a_node_without_a_replica_serves_the_api_too() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let _hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let _hosts = start_three(&net).await;
     let mut fourth = options(4);
     fourth.may_vote = false;
-    let fourth = Host::start(&wires, fourth, 4).await;
-    let client = fourth.client(&wires);
+    let fourth = Host::start(&net, fourth, 4).await;
+    let client = fourth.client(&net);
     assert_eq!(wait_for_nodes(&client, 4).await, ["n1", "n2", "n3", "n4"]);
     assert!(
         fourth.node.cluster_view.borrow().is_none(),
         "n4 should have no replica"
     );
-    write(&client, "through-the-gate").await;
+    write(&client, "written-through-n4").await;
 }
 
 #[actix::test]
-async fn a_living_node_whose_object_was_deleted_registers_again() {
+async fn a_running_node_registers_again_after_its_node_object_is_deleted() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let hosts = start_three(&wires).await;
-    let client = hosts[0].client(&wires);
+    let net = TestNet::default();
+    let hosts = start_three(&net).await;
+    let client = hosts[0].client(&net);
     let uid = |node: &Value| node["metadata"]["uid"].as_str().unwrap().to_owned();
     let before = retry_until_ok("n3", || client.get("/api/v1/nodes/n3")).await;
     client.delete("/api/v1/nodes/n3").await.unwrap();
-    let recreated = retry_until_ok("n3 again, ready", async || {
+    let recreated = retry_until_ok("n3 is registered again and ready", async || {
         let node = client
             .get("/api/v1/nodes/n3")
             .await
@@ -189,7 +189,7 @@ async fn a_living_node_whose_object_was_deleted_registers_again() {
 }
 
 /// The id of the process (the incarnation) that is registered under this node name.
-async fn holder(client: &Client, name: &str) -> String {
+async fn registered_process_id(client: &Client, name: &str) -> String {
     let path = format!("/api/v1/nodes/{name}");
     let node = retry_until_ok("the Node", || client.get(&path)).await;
     let id = &node["metadata"]["annotations"]["kagero.dev/incarnation"];
@@ -197,9 +197,9 @@ async fn holder(client: &Client, name: &str) -> String {
 }
 
 fn members(host: &Host) -> Vec<PeerId> {
-    let known = host.node.cluster_view.borrow();
-    let known = known.as_ref().expect("the node should be a member");
-    known
+    let replica = host.node.cluster_view.borrow();
+    let replica = replica.as_ref().expect("the node should be a member");
+    replica
         .soft_state
         .configuration
         .contacts
@@ -211,10 +211,11 @@ fn members(host: &Host) -> Vec<PeerId> {
 #[actix::test]
 async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let two = Host::start(&wires, options(2), 2).await;
-    let three = Host::start(&wires, options(3), 3).await;
-    let founders = [(PeerId(99), 1), (two.node.id, 2), (three.node.id, 3)];
+    let net = TestNet::default();
+    let n2 = Host::start(&net, options(2), 2).await;
+    let n3 = Host::start(&net, options(3), 3).await;
+    // Act as seed n1 (id 99), which dies after it has asked only n2 to form the cluster.
+    let founders = [(PeerId(99), 1), (n2.node.id, 2), (n3.node.id, 3)];
     let configuration = Configuration {
         voters: founders.iter().map(|(id, _)| *id).collect(),
         contacts: founders
@@ -232,14 +233,14 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
         },
         deadline: Instant::now() + Duration::from_secs(1),
     };
-    let answer = RpcClient::new(wires.network()).start().send(form).await;
+    let answer = RpcClient::new(net.network()).start().send(form).await;
     assert!(matches!(answer, Ok(Ok(Answer::Formed))));
 
-    eventually("a leader", || two.leads() || three.leads()).await;
-    let one = Host::start(&wires, options(1), 1).await;
-    let id = one.node.id;
+    eventually("a leader", || n2.leads() || n3.leads()).await;
+    let n1 = Host::start(&net, options(1), 1).await;
+    let id = n1.node.id;
     eventually("the restarted seed is a member", || {
-        members(&two).contains(&id)
+        members(&n2).contains(&id)
     })
     .await;
 }
@@ -247,15 +248,15 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
 #[actix::test]
 async fn nodes_with_the_same_machine_id_all_stay_members() {
     tokio::time::pause();
-    let wires = Wires::default();
+    let net = TestNet::default();
     let mut hosts = Vec::new();
     for number in 1..=3 {
         let mut options = options(number);
         options.machine_id = "clone".to_owned();
-        hosts.push(Host::start(&wires, options, number.into()).await);
+        hosts.push(Host::start(&net, options, number.into()).await);
     }
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert_eq!(wait_for_nodes(&hosts[0].client(&wires), 3).await.len(), 3);
+    assert_eq!(wait_for_nodes(&hosts[0].client(&net), 3).await.len(), 3);
     let before = members(&hosts[0]);
     sleep(Duration::from_secs(20)).await;
     assert_eq!(members(&hosts[0]), before);
@@ -263,15 +264,15 @@ async fn nodes_with_the_same_machine_id_all_stay_members() {
 }
 
 /// Waits until the process with the id `expected` is registered under the node name.
-async fn wait_for_holder(client: &Client, node: &str, expected: &str) {
-    let is_holder = async || match holder(client, node).await {
-        holder if holder == expected => Ok(()),
+async fn wait_for_process(client: &Client, node: &str, expected: &str) {
+    let is_registered = async || match registered_process_id(client, node).await {
+        id if id == expected => Ok(()),
         other => Err(other),
     };
-    retry_until_ok("the name's new holder", is_holder).await;
+    retry_until_ok("the process is registered under the name", is_registered).await;
 }
 
-/// A worker, and a second process with the same name on the same machine.
+/// The options of two worker processes that have the same node name and run on the same machine.
 fn same_name_options() -> (Options, Options) {
     let (mut first, mut second) = (options(4), options(5));
     (first.may_vote, second.may_vote) = (false, false);
@@ -284,41 +285,44 @@ fn same_name_options() -> (Options, Options) {
 #[actix::test]
 async fn a_second_process_on_a_machine_does_not_displace_the_first() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let hosts = start_three(&net).await;
     let (first, second) = same_name_options();
-    let first = Host::start(&wires, first, 4).await;
-    let client = hosts[0].client(&wires);
-    wait_for_holder(&client, "n4", &first.node.id.to_string()).await;
-    let second = Host::start(&wires, second, 5).await;
+    let first = Host::start(&net, first, 4).await;
+    let client = hosts[0].client(&net);
+    wait_for_process(&client, "n4", &first.node.id.to_string()).await;
+    let second = Host::start(&net, second, 5).await;
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(holder(&client, "n4").await, first.node.id.to_string());
+        assert_eq!(
+            registered_process_id(&client, "n4").await,
+            first.node.id.to_string()
+        );
     }
     assert_eq!(*first.node.ended.borrow(), None);
     drop(first);
-    wait_for_holder(&client, "n4", &second.node.id.to_string()).await;
+    wait_for_process(&client, "n4", &second.node.id.to_string()).await;
 }
 
 /// The first process is unreachable, as if it were suspended. The cluster treats it as dead, and gives its name away.
 #[actix::test]
 async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let hosts = start_three(&net).await;
     let (first, second) = same_name_options();
     let (address, seed) = (first.listen.clone(), 4);
-    let mut node_env = env(&wires, seed);
-    node_env.network = wires.network_of(address.clone());
+    let mut node_env = env(&net, seed);
+    node_env.network = net.network_of(address.clone());
     let first = Host::start_in(node_env, first).await;
-    let client = hosts[0].client(&wires);
-    wait_for_holder(&client, "n4", &first.node.id.to_string()).await;
-    wires.cut_off.borrow_mut().insert(address.clone());
-    let second = Host::start(&wires, second, 5).await;
+    let client = hosts[0].client(&net);
+    wait_for_process(&client, "n4", &first.node.id.to_string()).await;
+    net.cut_off.borrow_mut().insert(address.clone());
+    let second = Host::start(&net, second, 5).await;
     let expected = second.node.id.to_string();
-    wait_for_holder(&client, "n4", &expected).await;
+    wait_for_process(&client, "n4", &expected).await;
     assert_eq!(*first.node.ended.borrow(), None, "should still be running");
-    wires.cut_off.borrow_mut().remove(&address);
+    net.cut_off.borrow_mut().remove(&address);
     eventually("the first process ends", || {
         first.node.ended.borrow().is_some()
     })
@@ -329,12 +333,12 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     }
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(holder(&client, "n4").await, expected);
+        assert_eq!(registered_process_id(&client, "n4").await, expected);
     }
     assert_eq!(*second.node.ended.borrow(), None);
 }
 
-/// The restored Node names the previous process, which is dead. The new process listens at the same address.
+/// The restored Node object refers to the previous process, which is dead. The new process listens at the same address.
 #[actix::test]
 async fn a_running_process_keeps_its_node_name_after_a_restore() {
     assert_keeps_its_name(options(4)).await;
@@ -343,57 +347,57 @@ async fn a_running_process_keeps_its_node_name_after_a_restore() {
 /// Like the previous test, but the new process has another address.
 #[actix::test]
 async fn a_process_at_a_new_address_keeps_its_node_name_after_a_restore() {
-    let (_, moved) = same_name_options();
-    assert_keeps_its_name(moved).await;
+    let (_, new_address_options) = same_name_options();
+    assert_keeps_its_name(new_address_options).await;
 }
 
 /// Like the previous test, but the new process runs on another machine.
 #[actix::test]
 async fn a_process_on_a_new_machine_keeps_its_node_name_after_a_restore() {
-    let (_, mut replaced) = same_name_options();
-    replaced.machine_id = options(5).machine_id;
-    assert_keeps_its_name(replaced).await;
+    let (_, mut new_machine_options) = same_name_options();
+    new_machine_options.machine_id = options(5).machine_id;
+    assert_keeps_its_name(new_machine_options).await;
 }
 
 /// After the last snapshot, a new worker process replaces an earlier process of the same name. Then the cluster is lost
 /// and restored from that snapshot. Checks that the new process gets the node name again.
 async fn assert_keeps_its_name(mut worker: Options) {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let mut before = options(4);
-    (before.may_vote, worker.may_vote) = (false, false);
-    let before = Host::start(&wires, before, 4).await;
-    let hosts = restore::start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
-    wait_for_holder(&client, "n4", &before.node.id.to_string()).await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let mut old_worker = options(4);
+    (old_worker.may_vote, worker.may_vote) = (false, false);
+    let old_worker = Host::start(&net, old_worker, 4).await;
+    let hosts = restore::start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
+    wait_for_process(&client, "n4", &old_worker.node.id.to_string()).await;
     let written = restore::write(&client, "kept").await;
     restore::wait_for_snapshot(&bucket, written).await;
     // From now on nothing is saved.
     bucket.broken.set(true);
-    drop(before);
-    let worker = Host::start(&wires, worker, 44).await;
+    drop(old_worker);
+    let worker = Host::start(&net, worker, 44).await;
     let worker_id = worker.node.id.to_string();
-    wait_for_holder(&client, "n4", &worker_id).await;
+    wait_for_process(&client, "n4", &worker_id).await;
     drop(hosts);
     bucket.broken.set(false);
-    let hosts = restore::start_three(&wires, &bucket, 100).await;
+    let hosts = restore::start_three(&net, &bucket, 100).await;
     assert_eq!(restore::epoch(&hosts[0]), Some(1));
-    wait_for_holder(&hosts[0].client(&wires), "n4", &worker_id).await;
+    wait_for_process(&hosts[0].client(&net), "n4", &worker_id).await;
     assert_eq!(*worker.node.ended.borrow(), None);
 }
 
 #[actix::test]
 async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let hosts = start_three(&net).await;
     let mut owner = options(4);
     owner.may_vote = false;
     let mut rival = options(5);
     (rival.name, rival.may_vote) = (owner.name.clone(), false);
-    let owner = Host::start(&wires, owner, 4).await;
-    let client = hosts[0].client(&wires);
-    let ready = async || {
+    let owner = Host::start(&net, owner, 4).await;
+    let client = hosts[0].client(&net);
+    let check_ready = async || {
         let node = client
             .get("/api/v1/nodes/n4")
             .await
@@ -401,26 +405,29 @@ async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
         let ready = node["status"]["conditions"][0]["status"] == "True";
         ready.then_some(()).ok_or_else(|| "not ready".to_owned())
     };
-    retry_until_ok("n4, ready", ready).await;
-    let rival = Host::start(&wires, rival, 5).await;
+    retry_until_ok("n4 is ready", check_ready).await;
+    let rival = Host::start(&net, rival, 5).await;
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(holder(&client, "n4").await, owner.node.id.to_string());
+        assert_eq!(
+            registered_process_id(&client, "n4").await,
+            owner.node.id.to_string()
+        );
     }
     drop(owner);
     let expected = rival.node.id.to_string();
-    wait_for_holder(&client, "n4", &expected).await;
+    wait_for_process(&client, "n4", &expected).await;
 }
 
 /// A running node can be marked `Unknown` by mistake: a status update about its previous process may arrive late, or
 /// a client may write the Node.
 #[actix::test]
-async fn a_node_wrongly_marked_silent_becomes_ready_again() {
+async fn a_node_wrongly_marked_unknown_becomes_ready_again() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let hosts = start_three(&wires).await;
-    let client = hosts[0].client(&wires);
-    let ready = async |wanted: &str| {
+    let net = TestNet::default();
+    let hosts = start_three(&net).await;
+    let client = hosts[0].client(&net);
+    let check_ready_status = async |wanted: &str| {
         let node = client.get("/api/v1/nodes/n3").await;
         let node = node.map_err(|error| error.to_string())?;
         let condition = &node["status"]["conditions"][0];
@@ -428,7 +435,7 @@ async fn a_node_wrongly_marked_silent_becomes_ready_again() {
             .then_some(())
             .ok_or(format!("{condition}"))
     };
-    retry_until_ok("n3, ready", || ready("True")).await;
+    retry_until_ok("n3 is ready", || check_ready_status("True")).await;
     let condition = json!({ "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" });
     let unknown_status = json!({ "status": { "conditions": [condition] } });
     let path = "/api/v1/nodes/n3/status";
@@ -436,6 +443,6 @@ async fn a_node_wrongly_marked_silent_becomes_ready_again() {
         .patch(path, Patch::Strategic, &unknown_status)
         .await
         .unwrap();
-    ready("Unknown").await.unwrap();
-    retry_until_ok("n3, ready again", || ready("True")).await;
+    check_ready_status("Unknown").await.unwrap();
+    retry_until_ok("n3 is ready again", || check_ready_status("True")).await;
 }

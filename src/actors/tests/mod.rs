@@ -1,4 +1,4 @@
-//! Tests of the actors together.
+//! Tests that run whole nodes, with all their actors, on an in-memory network.
 
 mod answers;
 mod claims;

@@ -4,22 +4,23 @@ use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};
 
 use super::workers::{
-    PODS, ask, member_and_worker, secret, wait_for_worker_node, worker, worker_process,
+    PODS, ask, member_and_worker, secret, wait_for_worker_node, worker, worker_process_identity,
 };
 use crate::actors::protocol::wire::Call;
 use crate::actors::protocol::workers::{PodCertificateCall, PodName};
 use crate::actors::testing::host::retry_until_ok;
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::cli::client::{Client, Patch};
 use crate::resource::pod_certificate::Source;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
 
+/// A `podCertificate` source for a projected volume.
 fn source() -> Value {
     json!({"signerName": "example.com/s", "keyType": "ED25519", "credentialBundlePath": "all"})
 }
 
-fn spec(node: &str) -> Value {
+fn pod_spec(node: &str) -> Value {
     let volume = json!({"name": "v", "projected": {"sources": [{"podCertificate": source()}]}});
     json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}], "volumes": [volume]})
 }
@@ -40,6 +41,7 @@ async fn wait_for_items(
     .await
 }
 
+/// Acts as the signer: writes `status` to the request, with a condition of the type `kind`.
 async fn answer_request(client: &Client, request: &Value, kind: &str, mut status: Value) {
     status["conditions"] = json!([{"type": kind, "status": "True", "reason": "Policy", "message": "test message",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
@@ -60,16 +62,16 @@ fn is_waiting_with(pod: &Value, text: &str) -> bool {
 }
 
 #[actix::test]
-async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
+async fn a_pod_waits_for_its_certificate_on_a_member_and_on_a_worker() {
     tokio::time::pause();
     for name in ["n1", "n4"] {
-        let wires = Wires::default();
-        let (member, _worker) = member_and_worker(&wires).await;
-        let client = member.client(&wires);
+        let net = TestNet::default();
+        let (member, _worker) = member_and_worker(&net).await;
+        let client = member.client(&net);
         wait_for_worker_node(&client).await;
         let labels = json!({"app": "web"});
         let deployment = json!({"metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels}, "spec": spec(name)}}});
+            "template": {"metadata": {"labels": labels}, "spec": pod_spec(name)}}});
         let deployments = "/apis/apps/v1/namespaces/default/deployments";
         retry_until_ok("a Deployment", || client.post(deployments, &deployment)).await;
         let pod = &wait_for_items(&client, PODS, 1, |pod| {
@@ -108,15 +110,15 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
 #[actix::test]
 async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let (member, _worker) = member_and_worker(&wires).await;
-    let client = member.client(&wires);
-    // A pod whose node is not registered yet would be deleted.
+    let net = TestNet::default();
+    let (member, _worker) = member_and_worker(&net).await;
+    let client = member.client(&net);
+    // Wait for both nodes, because a pod whose node is not registered yet would be deleted.
     let is_ready = |node: &Value| node["status"]["conditions"][0]["status"] == "True";
     wait_for_items(&client, "/api/v1/nodes", 2, is_ready).await;
     let mut pods = Vec::new();
     for name in ["n4", "n1"] {
-        let pod = json!({"metadata": {"name": name}, "spec": spec(name)});
+        let pod = json!({"metadata": {"name": name}, "spec": pod_spec(name)});
         let created = retry_until_ok("a pod", || client.post(PODS, &pod)).await;
         pods.push(PodName {
             namespace: "default".to_owned(),
@@ -125,23 +127,31 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
         });
     }
     wait_for_items(&client, REQUESTS, 2, |_| true).await;
-    let id = serde_json::from_value::<Source>(source()).unwrap().id();
+    let source_id = serde_json::from_value::<Source>(source()).unwrap().id();
     let stub = PodKey::ed25519([1; 32]).stub;
-    for (what, speaker, pod, source, stub, expected) in [
-        ("another node's pod", worker(), &pods[1], id, &stub[..], 404),
+    // The last field is the expected status code; 0 means success.
+    for (what, peer_role, pod, source, stub, expected) in [
+        (
+            "another node's pod",
+            worker(),
+            &pods[1],
+            source_id,
+            &stub[..],
+            404,
+        ),
         (
             "a source that the pod does not have",
             worker(),
             &pods[0],
-            id ^ 1,
+            source_id ^ 1,
             &stub[..],
             404,
         ),
         (
             "another process with the same node name",
-            worker_process(2),
+            worker_process_identity(2),
             &pods[0],
-            id,
+            source_id,
             &stub[..],
             404,
         ),
@@ -149,15 +159,15 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
             "a damaged PKCS #10 request",
             worker(),
             &pods[0],
-            id,
+            source_id,
             &stub[1..],
             400,
         ),
-        ("its own pod", worker(), &pods[0], id, &stub[..], 0),
+        ("its own pod", worker(), &pods[0], source_id, &stub[..], 0),
     ] {
         let (pod, stub) = (pod.clone(), stub.to_vec().into());
         let call = Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }));
-        let answer = ask(&*wires.network_as(speaker, &secret()), call).await;
+        let answer = ask(&*net.network_as(peer_role, &secret()), call).await;
         assert_eq!(
             answer.map_or_else(|status| status.code, |_| 0),
             expected,

@@ -9,17 +9,17 @@ use serde_json::json;
 use tokio::time::{Duration, sleep};
 
 use crate::actors::testing::host::{Host, env, eventually, options, retry_until_ok};
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::control::machines::{MachineOptions, PoolSize};
 use crate::env::clock::{Clock, SystemClock};
-use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, Started};
+use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, StartAnswer};
 use crate::node::Options;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-const PRICE: f64 = 3.0;
+const PRICE_PER_HOUR: f64 = 3.0;
 
-/// A cloud with one machine in a pool, and a wall clock that follows the test's time.
+/// A cloud with one machine in a pool. It is also the nodes' [`Clock`], whose wall time follows the simulated time.
 struct FakeCloud {
     power: Cell<Power>,
     clock: SystemClock,
@@ -60,9 +60,9 @@ impl Cloud for FakeCloud {
         }]))
     }
 
-    async fn start(&self, _: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, _: &Machine) -> Result<StartAnswer, CloudError> {
         self.power.set(Power::On);
-        Ok(Started::Yes)
+        Ok(StartAnswer::Yes)
     }
 
     async fn stop(&self, _: &Machine) -> Result<(), CloudError> {
@@ -72,8 +72,8 @@ impl Cloud for FakeCloud {
 }
 
 /// Starts node 1 or node 2. Node 1 is the cluster's only voter. Node 2 has more CPU, and belongs to the pool.
-async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
-    let mut env = env(wires, number.into());
+async fn start(net: &TestNet, cloud: &Rc<FakeCloud>, number: u16) -> Host {
+    let mut env = env(net, number.into());
     (env.cloud, env.clock) = (cloud.clone(), cloud.clone());
     let options = Options {
         init: number == 1,
@@ -82,9 +82,9 @@ async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
         cpu_millis: u64::from(number) * 1_000,
         machines: MachineOptions {
             pools: [("batch".to_owned(), PoolSize { min: 0, max: 1 })].into(),
-            prices: [("large".to_owned(), PRICE)].into(),
+            prices: [("large".to_owned(), PRICE_PER_HOUR)].into(),
             budget: None,
-            idle: IDLE_TIMEOUT,
+            idle_timeout: IDLE_TIMEOUT,
         },
         ..options(number)
     };
@@ -94,13 +94,13 @@ async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
 #[actix::test]
 async fn a_machine_starts_for_a_pending_pod_stops_when_idle_and_its_cost_is_counted() {
     tokio::time::pause();
-    let wires = Wires::default();
+    let net = TestNet::default();
     let cloud = Rc::new(FakeCloud {
         power: Cell::new(Power::Off),
         clock: SystemClock::new(),
     });
-    let leader = start(&wires, &cloud, 1).await;
-    let client = leader.client(&wires);
+    let leader = start(&net, &cloud, 1).await;
+    let client = leader.client(&net);
     sleep(IDLE_TIMEOUT).await;
     assert_eq!(cloud.power.get(), Power::Off, "should be off without a pod");
 
@@ -108,7 +108,7 @@ async fn a_machine_starts_for_a_pending_pod_stops_when_idle_and_its_cost_is_coun
     let pod = json!({"metadata": {"name": "large"}, "spec": {"containers": [container]}});
     retry_until_ok("a pod", async || client.post(PODS, &pod).await).await;
     eventually("the machine starts", || cloud.power.get() == Power::On).await;
-    let (began, _second) = (cloud.now(), start(&wires, &cloud, 2).await);
+    let (billing_start, _pool_node) = (cloud.now(), start(&net, &cloud, 2).await);
     sleep(IDLE_TIMEOUT * 2).await;
     let pod = client.get(&format!("{PODS}/large")).await.unwrap();
     assert_eq!(pod["spec"]["nodeName"], "n2");
@@ -129,12 +129,12 @@ async fn a_machine_starts_for_a_pending_pod_stops_when_idle_and_its_cost_is_coun
     sleep(Duration::from_secs(45)).await;
     eventually("the machine stops", || cloud.power.get() == Power::Off).await;
 
-    let hours = cloud.now().abs_diff(began).as_secs_f64() / 3_600.0;
+    let hours = cloud.now().abs_diff(billing_start).as_secs_f64() / 3_600.0;
     sleep(IDLE_TIMEOUT).await;
     let metrics = client.text("/metrics").await.unwrap();
     for (name, expected) in [
         ("hours", hours),
-        ("cost", hours * PRICE),
+        ("cost", hours * PRICE_PER_HOUR),
         ("evictions", 0.0),
     ] {
         let name = format!("kagero_machines_month_{name} ");

@@ -14,7 +14,7 @@ use crate::actors::protocol::dial::{Connection, dial, greet};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
 use crate::actors::testing::host::{Host, eventually, options, peer_address, retry_until_ok};
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::cli::client::{Client, ClientError};
 use crate::raft::{ClusterId, PeerId, RecoveryReport, Role};
 
@@ -31,17 +31,17 @@ async fn write(client: &Client, name: &str) {
     retry_until_ok("a write", || client.post(CONFIG_MAPS, &object)).await;
 }
 
-/// Three nodes of one cluster that all have the ConfigMap `before`.
-async fn start_three(wires: &Wires) -> Vec<Host> {
+/// Starts a cluster of three nodes, and waits until every node has the ConfigMap `before`.
+async fn start_three(net: &TestNet) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(Host::start(wires, options(number), number.into()).await);
+        hosts.push(Host::start(net, options(number), number.into()).await);
     }
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    write(&hosts[0].client(wires), "before").await;
+    write(&hosts[0].client(net), "before").await;
     let has_config_map = |host: &Host| {
-        let known = host.node.cluster_view.borrow();
-        let view = known.as_ref().map(|known| known.view.clone());
+        let replica = host.node.cluster_view.borrow();
+        let view = replica.as_ref().map(|replica| replica.view.clone());
         view.is_some_and(|view| view.get("configmaps/default/before").is_some())
     };
     eventually("every node has the write", || {
@@ -52,8 +52,8 @@ async fn start_three(wires: &Wires) -> Vec<Host> {
 }
 
 /// Starts a cluster and kills all nodes except n1. Returns n1 after it has noticed that there is no leader.
-async fn start_lone_survivor(wires: &Wires) -> Host {
-    let mut hosts = start_three(wires).await;
+async fn start_lone_survivor(net: &TestNet) -> Host {
+    let mut hosts = start_three(net).await;
     hosts.truncate(1);
     let survivor = hosts.remove(0);
     wait_until_leaderless(&survivor).await;
@@ -62,20 +62,20 @@ async fn start_lone_survivor(wires: &Wires) -> Host {
 
 async fn wait_until_leaderless(host: &Host) {
     eventually("no leader", || {
-        let known = host.node.cluster_view.borrow();
-        known
+        let replica = host.node.cluster_view.borrow();
+        replica
             .as_ref()
-            .is_some_and(|known| known.soft_state.leader.is_none())
+            .is_some_and(|replica| replica.soft_state.leader.is_none())
     })
     .await;
 }
 
 async fn recover(client: &Client, request: Value) -> Result<Value, ClientError> {
-    let slow_client = client.clone().with_deadline(Duration::from_secs(60));
+    let slow_client = client.clone().with_timeout(Duration::from_secs(60));
     slow_client.post(RECOVERY, &request).await
 }
 
-/// Asks for a plan and confirms it.
+/// Asks for a recovery plan that declares the nodes in `dead` to be dead, and confirms the plan.
 async fn recover_without(client: &Client, dead: &[&str]) -> Value {
     let plan = recover(client, json!({ "dead": dead })).await.unwrap();
     let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
@@ -87,7 +87,7 @@ fn revision(object: &Value) -> u64 {
     text.parse().unwrap()
 }
 
-/// The cluster's status, once it has this many voters.
+/// Waits until the cluster has this many voters, and returns the cluster's status.
 async fn wait_for_voters(client: &Client, wanted: usize) -> Value {
     retry_until_ok("the voters", async || {
         let status = client.get(STATUS).await.map_err(|e| e.to_string())?;
@@ -102,7 +102,7 @@ async fn wait_for_voters(client: &Client, wanted: usize) -> Value {
     .await
 }
 
-/// Waits until the members have these roles.
+/// Waits until the cluster has exactly these members. Each item is a name and a role, such as "n1 leader".
 async fn wait_for_members(client: &Client, wanted: &[&str]) {
     retry_until_ok("the members", async || {
         let status = client.get(STATUS).await.map_err(|e| e.to_string())?;
@@ -123,27 +123,27 @@ async fn wait_for_members(client: &Client, wanted: &[&str]) {
 #[actix::test]
 async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
     tokio::time::pause();
-    let wires = Wires::default();
+    let net = TestNet::default();
     // Keep the node that was the leader. The next epoch remembers the ids of this node's old proposals, and must not
     // confuse new proposals with the old ones.
-    let mut hosts = start_three(&wires).await;
+    let mut hosts = start_three(&net).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
     let survivor = hosts.swap_remove(leader);
     drop(hosts);
     wait_until_leaderless(&survivor).await;
     let name = |number: usize| format!("n{number}");
     let dead: Vec<usize> = (1..=3).filter(|number| *number != leader + 1).collect();
-    let client = survivor.client(&wires);
+    let client = survivor.client(&net);
     let mut watch = client
         .watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=0"))
         .await
         .unwrap();
     let names: Vec<String> = dead.iter().copied().map(name).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let recovered = recover_without(&client, &names).await;
-    assert_eq!(recovered["revision"], EPOCH_1_REVISION);
-    assert_eq!(recovered["record"]["winner"], name(leader + 1));
-    assert_eq!(recovered["record"]["epoch"], 1);
+    let result = recover_without(&client, &names).await;
+    assert_eq!(result["revision"], EPOCH_1_REVISION);
+    assert_eq!(result["record"]["winner"], name(leader + 1));
+    assert_eq!(result["record"]["epoch"], 1);
 
     // Open watches end, and clients with old revisions must list again.
     while let Some(event) = watch.next(Duration::from_secs(30)).await.unwrap() {
@@ -171,44 +171,44 @@ async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
     );
 
     // Two new nodes find the new epoch through the seeds, and become voters.
-    let number = |at: usize| u16::try_from(dead[at]).unwrap();
-    let two = Host::start(&wires, options(number(0)), 22).await;
-    let _three = Host::start(&wires, options(number(1)), 33).await;
+    let number = |index: usize| u16::try_from(dead[index]).unwrap();
+    let new_node = Host::start(&net, options(number(0)), 22).await;
+    let _other_new_node = Host::start(&net, options(number(1)), 33).await;
     let status = wait_for_voters(&client, 3).await;
     assert_eq!(status["epoch"], 1);
-    assert_eq!(status["recovery"], recovered["record"]);
-    let two = two.client(&wires);
+    assert_eq!(status["recovery"], result["record"]);
+    let new_client = new_node.client(&net);
     for name in ["before", "after"] {
         let path = format!("{CONFIG_MAPS}/{name}");
-        retry_until_ok("the ConfigMap", || two.get(&path)).await;
+        retry_until_ok("the ConfigMap", || new_client.get(&path)).await;
     }
 }
 
 #[actix::test]
 async fn a_silent_member_blocks_recovery_but_a_restarted_member_does_not() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let n1 = start_lone_survivor(&wires).await;
-    let client = n1.client(&wires);
-    let refused = recover(&client, json!({})).await.unwrap_err();
-    assert_eq!(refused.code(), Some(409));
-    let text = refused.to_string();
+    let net = TestNet::default();
+    let n1 = start_lone_survivor(&net).await;
+    let client = n1.client(&net);
+    let error = recover(&client, json!({})).await.unwrap_err();
+    assert_eq!(error.code(), Some(409));
+    let text = error.to_string();
     assert!(text.contains("n2 (voter), n3 (voter)"), "{text}");
 
-    let two = Host::start(&wires, options(2), 22).await;
-    let refused = recover(&client, json!({})).await.unwrap_err().to_string();
-    assert!(refused.contains("n3 (voter) does not answer"), "{refused}");
-    assert!(!refused.contains("n2"), "{refused}");
-    let refused = recover(&client, json!({"dead": ["n3", "n4"]})).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("no member is called n4"), "{refused}");
+    let n2 = Host::start(&net, options(2), 22).await;
+    let error = recover(&client, json!({})).await.unwrap_err().to_string();
+    assert!(error.contains("n3 (voter) does not answer"), "{error}");
+    assert!(!error.contains("n2"), "{error}");
+    let error = recover(&client, json!({"dead": ["n3", "n4"]})).await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("no member is called n4"), "{error}");
     // A node without a replica cannot run a recovery.
-    let refused = recover(&two.client(&wires), json!({"dead": ["n3"]})).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("holds no replica"), "{refused}");
+    let error = recover(&n2.client(&net), json!({"dead": ["n3"]})).await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("holds no replica"), "{error}");
 
     let plan = recover(&client, json!({"dead": ["n3"]})).await.unwrap();
-    let superseded = format!("superseded by incarnation {}", two.node.id);
+    let superseded = format!("superseded by incarnation {}", n2.node.id);
     let proof_of_death = |name: &str| {
         let members = plan["record"]["members"].as_array().unwrap();
         let member = members.iter().find(|member| member["name"] == name);
@@ -217,10 +217,10 @@ async fn a_silent_member_blocks_recovery_but_a_restarted_member_does_not() {
     assert_eq!(proof_of_death("n1"), "");
     assert_eq!(proof_of_death("n2"), superseded);
     assert_eq!(proof_of_death("n3"), "the operator's word");
-    // Asking for a plan changes nothing, and neither does a wrong token.
+    // Neither a request for a plan nor a request with a wrong `confirm` token begins a new epoch.
     let wrong = json!({"dead": ["n3"], "confirm": "something"});
-    let refused = recover(&client, wrong).await.unwrap_err().to_string();
-    assert!(refused.contains("look at the new plan"), "{refused}");
+    let error = recover(&client, wrong).await.unwrap_err().to_string();
+    assert!(error.contains("look at the new plan"), "{error}");
     assert_eq!(
         n1.node
             .cluster_view
@@ -238,18 +238,18 @@ async fn a_silent_member_blocks_recovery_but_a_restarted_member_does_not() {
 }
 
 /// Asks a node over the peer protocol.
-async fn ask(wires: &Wires, number: u16, call: Call) -> Option<Answer> {
+async fn ask(net: &TestNet, number: u16, call: Call) -> Option<Answer> {
     let request = RpcRequest {
         address: peer_address(number),
         call,
         deadline: Instant::now() + Duration::from_secs(1),
     };
-    let answer = RpcClient::new(wires.network()).start().send(request).await;
+    let answer = RpcClient::new(net.network()).start().send(request).await;
     answer.unwrap().ok()
 }
 
 /// Opens a session with n1, pretending to be a leader of its cluster.
-async fn open_session(wires: &Wires, n1: &Host) -> (Connection, ClusterId) {
+async fn open_session(net: &TestNet, n1: &Host) -> (Connection, ClusterId) {
     let cluster = n1
         .node
         .cluster_view
@@ -265,7 +265,7 @@ async fn open_session(wires: &Wires, n1: &Host) -> (Connection, ClusterId) {
         leader: String::new(),
         pod_range: None,
     };
-    let network = wires.network();
+    let network = net.network();
     let dialled = dial(network.as_ref(), &peer_address(1), None).await;
     let connection = dialled.unwrap();
     connection.0.send(&FromDialler::Link(open)).unwrap();
@@ -285,15 +285,15 @@ fn promise(cluster: ClusterId, winner: PeerId) -> Call {
 #[actix::test]
 async fn a_node_with_a_leader_session_refuses_recovery() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let n1 = start_lone_survivor(&wires).await;
-    let (client, dead) = (n1.client(&wires), json!({"dead": ["n2", "n3"]}));
-    let ((leader, _answers), cluster) = open_session(&wires, &n1).await;
+    let net = TestNet::default();
+    let n1 = start_lone_survivor(&net).await;
+    let (client, dead) = (n1.client(&net), json!({"dead": ["n2", "n3"]}));
+    let ((leader, _answers), cluster) = open_session(&net, &n1).await;
     let send = |message: ToNode| leader.send(&FromDialler::Link(message)).unwrap();
     for _ in 0..5 {
-        let refused = recover(&client, dead.clone()).await.unwrap_err();
-        assert!(refused.to_string().contains("hears a leader"), "{refused}");
-        let promised = ask(&wires, 1, promise(cluster, n1.node.id)).await;
+        let error = recover(&client, dead.clone()).await.unwrap_err();
+        assert!(error.to_string().contains("hears a leader"), "{error}");
+        let promised = ask(&net, 1, promise(cluster, n1.node.id)).await;
         assert!(promised.is_none(), "{promised:?}");
         sleep(Duration::from_secs(2)).await;
         send(ToNode::Poll);
@@ -303,33 +303,33 @@ async fn a_node_with_a_leader_session_refuses_recovery() {
     recover(&client, dead).await.unwrap();
 }
 
-/// A node that was declared dead was in fact alive, and the recovery stopped after the promises. So the promised epoch
-/// never begins. The only way for n1 to be released from its promise is to exit.
+/// The leader was declared dead but is in fact alive, and the recovery stopped after the promises. The promised epoch
+/// is void: it never begins. n1 must not return to the old epoch, so it exits.
 #[actix::test]
 async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
     tokio::time::pause();
-    for opens_again in [false, true] {
-        let wires = Wires::default();
-        let n1 = start_lone_survivor(&wires).await;
-        let ((leader, _answers), cluster) = open_session(&wires, &n1).await;
+    for opens_new_session in [false, true] {
+        let net = TestNet::default();
+        let n1 = start_lone_survivor(&net).await;
+        let ((leader, _answers), cluster) = open_session(&net, &n1).await;
         sleep(Duration::from_secs(5)).await;
-        let promised = ask(&wires, 1, promise(cluster, n1.node.id)).await;
+        let promised = ask(&net, 1, promise(cluster, n1.node.id)).await;
         assert!(
             matches!(promised, Some(Answer::Promised(_))),
             "{promised:?}"
         );
         sleep(Duration::from_secs(60)).await;
         assert_eq!(*n1.node.ended.borrow(), None, "n1 should still be running");
-        let mut opened = None;
-        if opens_again {
-            opened = Some(open_session(&wires, &n1).await);
+        let mut new_session = None;
+        if opens_new_session {
+            new_session = Some(open_session(&net, &n1).await);
         } else {
             leader.send(&FromDialler::Link(ToNode::Poll)).unwrap();
         }
         eventually("n1 exits", || n1.node.ended.borrow().is_some()).await;
         let reason = n1.node.ended.borrow().clone().unwrap();
         assert!(reason.contains("promised a later epoch"), "{reason}");
-        drop(opened);
+        drop(new_session);
     }
 }
 
@@ -337,9 +337,9 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
 #[actix::test]
 async fn no_epoch_begins_on_a_node_that_has_a_leader() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let n1 = start_lone_survivor(&wires).await;
-    let (_leader, cluster) = open_session(&wires, &n1).await;
+    let net = TestNet::default();
+    let n1 = start_lone_survivor(&net).await;
+    let (_leader, cluster) = open_session(&net, &n1).await;
     sleep(Duration::from_secs(1)).await;
     let begin = Call::Begin(BeginEpoch {
         cluster: ClusterId {
@@ -355,23 +355,23 @@ async fn no_epoch_begins_on_a_node_that_has_a_leader() {
         call: begin,
         deadline: Instant::now() + Duration::from_secs(1),
     };
-    let answer = RpcClient::new(wires.network()).start().send(request).await;
-    let refused = answer.unwrap().unwrap_err().to_string();
-    assert!(refused.contains("hears a leader"), "{refused}");
+    let answer = RpcClient::new(net.network()).start().send(request).await;
+    let error = answer.unwrap().unwrap_err().to_string();
+    assert!(error.contains("hears a leader"), "{error}");
 }
 
 #[actix::test]
-async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
+async fn a_non_voter_reports_that_it_has_a_session_with_a_leader() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let _voters = start_three(&wires).await;
-    let mut four = options(4);
-    four.may_vote = false;
-    let _four = Host::start(&wires, four, 4).await;
+    let net = TestNet::default();
+    let _voters = start_three(&net).await;
+    let mut n4 = options(4);
+    n4.may_vote = false;
+    let _n4 = Host::start(&net, n4, 4).await;
     retry_until_ok("n4 reports a leader", async || {
-        let report = ask(&wires, 4, Call::GetRecoveryReport).await;
+        let report = ask(&net, 4, Call::GetRecoveryReport).await;
         let summary = match &report {
-            Some(Answer::Testified(four)) => four.summary.as_ref(),
+            Some(Answer::Testified(n4)) => n4.summary.as_ref(),
             _ => None,
         };
         let hears_leader = summary.is_some_and(|summary| summary.hears_leader);
@@ -382,11 +382,11 @@ async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
 
 /// Starts a fake survivor that answers `Promise` after `promise_seconds`, and `Begin` after `begin_seconds`.
 async fn start_slow_winner(
-    wires: &Wires,
+    net: &TestNet,
     report: RecoveryReport,
     (promise_seconds, begin_seconds): (u64, u64),
 ) {
-    let network = wires.network();
+    let network = net.network();
     let mut listener = network.listen(&report.process.address).await.unwrap();
     tokio::task::spawn_local(async move {
         loop {
@@ -417,110 +417,112 @@ async fn start_slow_winner(
 #[actix::test]
 async fn a_recovery_waits_for_a_slow_winner_and_reports_a_timeout() {
     tokio::time::pause();
+    // Each case has the winner's two delays in seconds (for `Promise` and for `Begin`), and the expected error.
     let cases = [
         ((3, 3), None),
         ((14, 14), None),
         ((20, 0), Some("n2 did not promise")),
         ((0, 20), Some("n2 may or may not have begun epoch 2")),
     ];
-    for (delay, refused) in cases {
-        let wires = Wires::default();
-        let mut hosts = start_three(&wires).await;
-        let Some(Answer::Testified(mut report)) = ask(&wires, 2, Call::GetRecoveryReport).await
+    for (delay, expected_error) in cases {
+        let net = TestNet::default();
+        let mut hosts = start_three(&net).await;
+        let Some(Answer::Testified(mut report)) = ask(&net, 2, Call::GetRecoveryReport).await
         else {
             panic!("n2 sent no recovery report");
         };
         hosts.truncate(1);
         wait_until_leaderless(&hosts[0]).await;
         let summary = report.summary.as_mut().unwrap();
-        // Pretend that n2 has promised in an earlier recovery. Then n1 and n2 do not form a majority.
+        // Pretend that n2 has promised in an earlier recovery. Then n2 cannot vote, so n1 and n2 are no majority.
         (summary.hears_leader, summary.frozen, summary.promised) = (false, true, 1);
+        // The longer log makes n2 the winner.
         summary.position.index += 1_000;
-        start_slow_winner(&wires, report, delay).await;
-        let client = hosts[0].client(&wires);
+        start_slow_winner(&net, report, delay).await;
+        let client = hosts[0].client(&net);
         let dead = json!(["n3"]);
         let plan = recover(&client, json!({ "dead": dead })).await.unwrap();
         assert_eq!(plan["record"]["winner"], "n2");
         let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
-        let recovered = recover(&client, confirmed).await;
-        match refused {
+        let result = recover(&client, confirmed).await;
+        match expected_error {
             None => assert_eq!(
-                recovered.unwrap()["revision"],
+                result.unwrap()["revision"],
                 2 * EPOCH_1_REVISION,
                 "{delay:?}"
             ),
             Some(expected) => {
-                let refused = recovered.unwrap_err().to_string();
-                assert!(refused.contains(expected), "{refused}");
+                let error = result.unwrap_err().to_string();
+                assert!(error.contains(expected), "{error}");
             }
         }
     }
 }
 
 #[actix::test]
-async fn a_living_majority_is_not_recovered() {
+async fn recovery_is_refused_while_a_majority_is_alive() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut hosts = start_three(&wires).await;
-    let first_client = |hosts: &[Host]| hosts[0].client(&wires);
-    let refused = recover(&first_client(&hosts), json!({"dead": ["n3"]})).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("nothing to recover"), "{refused}");
+    let net = TestNet::default();
+    let mut hosts = start_three(&net).await;
+    let first_client = |hosts: &[Host]| hosts[0].client(&net);
+    let error = recover(&first_client(&hosts), json!({"dead": ["n3"]})).await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("nothing to recover"), "{error}");
     drop(hosts.pop());
     sleep(Duration::from_secs(2)).await;
-    let refused = recover(&first_client(&hosts), json!({"dead": ["n3"]})).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("nothing to recover"), "{refused}");
+    let error = recover(&first_client(&hosts), json!({"dead": ["n3"]})).await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("nothing to recover"), "{error}");
 }
 
 /// Two of the three voters are lost. The coordinator is n5, but the winner is n1.
 #[actix::test]
 async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut hosts = start_three(&wires).await;
+    let net = TestNet::default();
+    let mut hosts = start_three(&net).await;
     for number in 4..=5 {
-        hosts.push(Host::start(&wires, options(number), number.into()).await);
+        hosts.push(Host::start(&net, options(number), number.into()).await);
     }
     let member_count = |host: &Host| {
-        let known = host.node.cluster_view.borrow();
-        known
+        let replica = host.node.cluster_view.borrow();
+        replica
             .as_ref()
-            .map_or(0, |known| known.soft_state.configuration.contacts.len())
+            .map_or(0, |replica| replica.soft_state.configuration.contacts.len())
     };
     eventually("five members", || {
         hosts.iter().all(|host| member_count(host) == 5)
     })
     .await;
-    write(&hosts[0].client(&wires), "later").await;
+    write(&hosts[0].client(&net), "later").await;
     sleep(Duration::from_secs(2)).await;
     // The voters were n1 to n3. Kill n2 and n3. The voter n1 and the standbys n4 and n5 survive.
     hosts.drain(1..3);
     wait_until_leaderless(&hosts[0]).await;
     wait_until_leaderless(&hosts[2]).await;
-    let client = hosts[2].client(&wires);
-    let refused = recover(&client, json!({"dead": ["n2", "n3", "n4"]})).await;
-    let refused = refused.unwrap_err().to_string();
+    let client = hosts[2].client(&net);
+    let error = recover(&client, json!({"dead": ["n2", "n3", "n4"]})).await;
+    let error = error.unwrap_err().to_string();
     assert!(
-        refused.contains("n4 was said to be dead, but it answers"),
-        "{refused}"
+        error.contains("n4 was said to be dead, but it answers"),
+        "{error}"
     );
 
-    let recovered = recover_without(&client, &["n2", "n3"]).await;
+    let result = recover_without(&client, &["n2", "n3"]).await;
     assert_eq!(
-        recovered["record"]["winner"], "n1",
-        "a voter should win a tie"
+        result["record"]["winner"], "n1",
+        "with equal logs, a voter should win over a standby"
     );
-    assert_eq!(recovered["record"]["coordinator"], "n5");
+    assert_eq!(result["record"]["coordinator"], "n5");
     write(&client, "after").await;
     wait_for_voters(&client, 3).await;
     // The recovered store still shows dead nodes as ready, so they are added as members and then removed again.
     wait_for_members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
         eventually("the node is in the new epoch", || {
-            let known = host.node.cluster_view.borrow();
-            known.as_ref().is_some_and(|known| {
-                known.soft_state.cluster.epoch == 1 && known.view.revision() > EPOCH_1_REVISION
+            let replica = host.node.cluster_view.borrow();
+            replica.as_ref().is_some_and(|replica| {
+                replica.soft_state.cluster.epoch == 1 && replica.view.revision() > EPOCH_1_REVISION
             })
         })
         .await;
@@ -529,35 +531,35 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
             None,
             "the node should keep running"
         );
-        let list = host.client(&wires).get(CONFIG_MAPS).await.unwrap();
+        let list = host.client(&net).get(CONFIG_MAPS).await.unwrap();
         assert_eq!(list["items"].as_array().unwrap().len(), 3);
     }
     // Now only one of three voters is lost, so the cluster continues without a recovery.
     let leader = hosts.iter().position(Host::leads).unwrap();
     drop(hosts.remove(leader));
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
-    write(&hosts[0].client(&wires), "last").await;
+    write(&hosts[0].client(&net), "last").await;
 }
 
 /// The winner of a first recovery dies soon afterwards. The last survivor then runs a second recovery, into epoch 2.
 #[actix::test]
 async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let n1 = start_lone_survivor(&wires).await;
-    let client = n1.client(&wires);
+    let net = TestNet::default();
+    let n1 = start_lone_survivor(&net).await;
+    let client = n1.client(&net);
     recover_without(&client, &["n2", "n3"]).await;
-    let two = Host::start(&wires, options(2), 22).await;
-    let three = Host::start(&wires, options(3), 33).await;
+    let n2 = Host::start(&net, options(2), 22).await;
+    let n3 = Host::start(&net, options(3), 33).await;
     wait_for_voters(&client, 3).await;
     write(&client, "after").await;
     drop(n1);
-    drop(two);
-    wait_until_leaderless(&three).await;
-    let client = three.client(&wires);
-    let recovered = recover_without(&client, &["n1", "n2"]).await;
-    assert_eq!(recovered["record"]["epoch"], 2);
-    assert_eq!(recovered["revision"], 2_u64 << 40);
+    drop(n2);
+    wait_until_leaderless(&n3).await;
+    let client = n3.client(&net);
+    let result = recover_without(&client, &["n1", "n2"]).await;
+    assert_eq!(result["record"]["epoch"], 2);
+    assert_eq!(result["revision"], 2_u64 << 40);
     let status = retry_until_ok("the status", || client.get(STATUS)).await;
     assert_eq!(status["epoch"], 2);
     for name in ["before", "after"] {
@@ -565,8 +567,7 @@ async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
         retry_until_ok("the ConfigMap", || client.get(&path)).await;
     }
     assert_eq!(
-        three
-            .node
+        n3.node
             .cluster_view
             .borrow()
             .as_ref()

@@ -7,7 +7,7 @@ use tokio::time::{Duration, sleep};
 use crate::actors::archive::{Header, decode};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::testing::host::{Host, env, eventually, options, retry_until_ok};
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::{Client, Patch};
 use crate::node::Options;
@@ -18,6 +18,7 @@ const STATUS: &str = "/kagero/v1/status";
 /// The first revision of epoch 1.
 const EPOCH_1_REVISION: u64 = 1 << 40;
 
+/// Creates a ConfigMap, and returns its revision.
 pub(super) async fn write(client: &Client, name: &str) -> u64 {
     let object = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { "a": "b" },
@@ -31,27 +32,35 @@ pub(super) fn revision(object: &Value) -> u64 {
 }
 
 pub(super) async fn start(
-    wires: &Wires,
+    net: &TestNet,
     bucket: &MemoryObjectStore,
     options: Options,
-    seed: u64,
+    rng_seed: u64,
 ) -> Host {
-    let mut env = env(wires, seed);
+    let mut env = env(net, rng_seed);
     env.objects = Some(bucket.as_objects());
     Host::start_in(env, options).await
 }
 
 /// Starts three seeds with an archive. Does not wait for the seeds to form a cluster.
-pub(super) async fn start_seeds(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
+pub(super) async fn start_seeds(
+    net: &TestNet,
+    bucket: &MemoryObjectStore,
+    rng_seed: u64,
+) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(start(wires, bucket, options(number), seed + u64::from(number)).await);
+        hosts.push(start(net, bucket, options(number), rng_seed + u64::from(number)).await);
     }
     hosts
 }
 
-pub(super) async fn start_three(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
-    let hosts = start_seeds(wires, bucket, seed).await;
+pub(super) async fn start_three(
+    net: &TestNet,
+    bucket: &MemoryObjectStore,
+    rng_seed: u64,
+) -> Vec<Host> {
+    let hosts = start_seeds(net, bucket, rng_seed).await;
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     hosts
 }
@@ -69,7 +78,7 @@ pub(super) fn snapshots(bucket: &MemoryObjectStore) -> Vec<(String, Header)> {
     all
 }
 
-/// Waits until a state of at least this revision is saved; returns the newest snapshot's name and revision.
+/// Waits for a snapshot of this revision or a later one. Returns the newest snapshot's name and revision.
 pub(super) async fn wait_for_snapshot(bucket: &MemoryObjectStore, revision: u64) -> (String, u64) {
     eventually("a snapshot", || {
         snapshots(bucket)
@@ -109,25 +118,25 @@ pub(super) async fn exists(client: &Client, name: &str) -> bool {
 }
 
 pub(super) fn epoch(host: &Host) -> Option<u64> {
-    let known = host.node.cluster_view.borrow();
-    known.as_ref().map(|known| known.soft_state.cluster.epoch)
+    let replica = host.node.cluster_view.borrow();
+    Some(replica.as_ref()?.soft_state.cluster.epoch)
 }
 
 #[actix::test]
 async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
     let before = status(&client).await;
-    let written = write(&client, "kept").await;
-    let (source, restored) = wait_for_snapshot(&bucket, written).await;
+    let last_write = write(&client, "kept").await;
+    let (source, saved_revision) = wait_for_snapshot(&bucket, last_write).await;
     write(&client, "lost").await;
     drop(hosts);
     sleep(Duration::from_secs(30)).await;
 
-    let hosts = start_three(&wires, &bucket, 100).await;
-    let client = hosts[1].client(&wires);
+    let hosts = start_three(&net, &bucket, 100).await;
+    let client = hosts[1].client(&net);
     wait_for_voters(&client, 3).await;
     assert!(exists(&client, "kept").await);
     assert!(!exists(&client, "lost").await);
@@ -136,18 +145,18 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     assert_eq!(after["epoch"], 1);
     let record = &after["restore"];
     assert_eq!(record["source"], format!("test://bucket/{source}"));
-    assert_eq!(record["revision"], restored);
+    assert_eq!(record["revision"], saved_revision);
     assert_eq!(record["fromEpoch"], 0);
     let lost = record["mayBeLost"].as_str().unwrap();
     assert!(
-        lost.contains(&format!("after revision {restored} ")),
+        lost.contains(&format!("after revision {saved_revision} ")),
         "{lost}"
     );
     let path = "/api/v1/namespaces/kube-system/configmaps/kagero-restore-1";
     assert_eq!(revision(&client.get(path).await.unwrap()), EPOCH_1_REVISION);
     let mut watch = client
         .watch(&format!(
-            "{CONFIG_MAPS}?watch=true&resourceVersion={written}"
+            "{CONFIG_MAPS}?watch=true&resourceVersion={last_write}"
         ))
         .await
         .unwrap();
@@ -161,11 +170,11 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
 #[actix::test]
 async fn without_a_snapshot_everything_is_lost_and_the_loss_is_reported() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    drop(start_three(&wires, &bucket, 0).await);
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    drop(start_three(&net, &bucket, 0).await);
     assert_eq!(snapshots(&bucket).len(), 0);
-    let hosts = start_three(&wires, &bucket, 100).await;
-    let client = hosts[0].client(&wires);
+    let hosts = start_three(&net, &bucket, 100).await;
+    let client = hosts[0].client(&net);
     wait_for_voters(&client, 3).await;
     let status = status(&client).await;
     assert_eq!(
@@ -180,19 +189,19 @@ async fn without_a_snapshot_everything_is_lost_and_the_loss_is_reported() {
 #[actix::test]
 async fn a_damaged_snapshot_is_skipped_and_reported() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
-    let written = write(&client, "older").await;
-    let (older, _) = wait_for_snapshot(&bucket, written).await;
-    let written = write(&client, "newer").await;
-    let (newer, _) = wait_for_snapshot(&bucket, written).await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
+    let last_write = write(&client, "older").await;
+    let (older, _) = wait_for_snapshot(&bucket, last_write).await;
+    let last_write = write(&client, "newer").await;
+    let (newer, _) = wait_for_snapshot(&bucket, last_write).await;
     assert_ne!(older, newer);
     drop(hosts);
     bucket.damage(&newer);
 
-    let hosts = start_three(&wires, &bucket, 100).await;
-    let client = hosts[0].client(&wires);
+    let hosts = start_three(&net, &bucket, 100).await;
+    let client = hosts[0].client(&net);
     let record = status(&client).await["restore"].clone();
     let source = record["source"].as_str().unwrap();
     assert!(!source.ends_with(&newer), "{record}");
@@ -208,12 +217,12 @@ async fn a_damaged_snapshot_is_skipped_and_reported() {
 #[actix::test]
 async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
     for name in ["a", "b", "c", "d", "e"] {
-        let written = write(&client, name).await;
-        wait_for_snapshot(&bucket, written).await;
+        let last_write = write(&client, name).await;
+        wait_for_snapshot(&bucket, last_write).await;
     }
     // Wait until nothing changes any more.
     sleep(Duration::from_secs(60)).await;
@@ -234,13 +243,13 @@ async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
 #[actix::test]
 async fn a_failed_deletion_does_not_cause_another_snapshot() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
     bucket.fails_deletes.set(true);
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
+    let hosts = start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
     for name in ["a", "b", "c", "d", "e"] {
-        let written = write(&client, name).await;
-        wait_for_snapshot(&bucket, written).await;
+        let last_write = write(&client, name).await;
+        wait_for_snapshot(&bucket, last_write).await;
     }
     assert!(bucket.names("snapshots/").len() > 3);
     sleep(Duration::from_secs(30)).await;
@@ -256,13 +265,13 @@ async fn a_failed_deletion_does_not_cause_another_snapshot() {
 #[actix::test]
 async fn a_failing_archive_is_reported_and_retried() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
-    let written = write(&client, "a").await;
-    wait_for_snapshot(&bucket, written).await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
+    let last_write = write(&client, "a").await;
+    wait_for_snapshot(&bucket, last_write).await;
     bucket.broken.set(true);
-    let written = write(&client, "b").await;
+    let last_write = write(&client, "b").await;
     let wait_for_event = |wanted: &'static str| {
         let client = client.clone();
         retry_until_ok("an event", async move || {
@@ -285,81 +294,75 @@ async fn a_failing_archive_is_reported_and_retried() {
         "{attempts} attempts in a minute"
     );
     let leader = hosts.iter().find(|host| host.leads()).unwrap();
-    let metrics = leader.client(&wires).text("/metrics").await.unwrap();
+    let metrics = leader.client(&net).text("/metrics").await.unwrap();
     let failures = metrics
         .lines()
         .find(|line| line.starts_with("kagero_snapshot_failures_total "));
-    let failures: f64 = failures
-        .unwrap()
-        .split(' ')
-        .nth(1)
-        .unwrap()
-        .parse()
-        .unwrap();
+    let failures = failures.unwrap().split(' ').nth(1).unwrap();
+    let failures: f64 = failures.parse().unwrap();
     assert!(failures >= 5.0, "{failures}");
     bucket.broken.set(false);
-    wait_for_snapshot(&bucket, written).await;
+    wait_for_snapshot(&bucket, last_write).await;
     wait_for_event("SnapshotSaved").await;
 }
 
 #[actix::test]
 async fn no_cluster_forms_while_the_archive_cannot_be_read() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let written = write(&hosts[0].client(&wires), "kept").await;
-    wait_for_snapshot(&bucket, written).await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let last_write = write(&hosts[0].client(&net), "kept").await;
+    wait_for_snapshot(&bucket, last_write).await;
     drop(hosts);
     bucket.broken.set(true);
-    let hosts = start_seeds(&wires, &bucket, 100).await;
+    let hosts = start_seeds(&net, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
     bucket.broken.set(false);
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert!(exists(&hosts[0].client(&wires), "kept").await);
+    assert!(exists(&hosts[0].client(&net), "kept").await);
 }
 
-/// A node with other seeds, on another network, uses the same archive. It cannot know whether the first cluster is
-/// dead.
+/// A node on another network, with other seeds, uses the same archive. It cannot tell if the first cluster is dead.
 #[actix::test]
 async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     tokio::time::pause();
-    let (wires, bucket, other_wires) = (
-        Wires::default(),
+    let (net, bucket, other_net) = (
+        TestNet::default(),
         MemoryObjectStore::default(),
-        Wires::default(),
+        TestNet::default(),
     );
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let written = write(&hosts[0].client(&wires), "kept").await;
-    wait_for_snapshot(&bucket, written).await;
-    let standalone_options = |init| {
+    let hosts = start_three(&net, &bucket, 0).await;
+    let last_write = write(&hosts[0].client(&net), "kept").await;
+    wait_for_snapshot(&bucket, last_write).await;
+    let single_node_options = |init| {
         let mut other = options(9);
         other.seeds = vec![other.listen.clone()];
         other.init = init;
         other
     };
-    let other = start(&other_wires, &bucket, standalone_options(false), 9).await;
+    let other = start(&other_net, &bucket, single_node_options(false), 9).await;
     sleep(Duration::from_secs(60)).await;
     assert_eq!(epoch(&other), None);
     assert_eq!(bucket.names("generations/").len(), 1);
     drop(other);
 
     // `--init` forces the restore. From then on the first cluster saves nothing, so that the two states do not mix.
-    let other = start(&other_wires, &bucket, standalone_options(true), 99).await;
+    let other = start(&other_net, &bucket, single_node_options(true), 99).await;
     eventually("the node leads", || other.leads()).await;
     assert_eq!(epoch(&other), Some(1));
-    let client = other.client(&other_wires);
+    let client = other.client(&other_net);
     assert!(exists(&client, "kept").await);
-    let written = write(&client, "second").await;
-    wait_for_snapshot(&bucket, written).await;
-    let written = write(&hosts[0].client(&wires), "first").await;
+    let last_write = write(&client, "second").await;
+    wait_for_snapshot(&bucket, last_write).await;
+    let last_write = write(&hosts[0].client(&net), "first").await;
     sleep(Duration::from_secs(60)).await;
     let saved = snapshots(&bucket);
     assert_eq!(saved.last().unwrap().1.epoch, 1);
     let first = saved.iter().filter(|(_, header)| header.epoch == 0);
-    let late = first.filter(|(_, header)| header.revision >= written);
+    let saved_late = first.filter(|(_, header)| header.revision >= last_write);
     assert_eq!(
-        late.count(),
+        saved_late.count(),
         0,
         "the first cluster should have stopped saving"
     );
@@ -367,17 +370,15 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     let mut hosts = hosts;
     hosts.truncate(1);
     sleep(Duration::from_secs(10)).await;
-    let client = hosts[0]
-        .client(&wires)
-        .with_deadline(Duration::from_secs(60));
-    let refused = client
+    let client = hosts[0].client(&net).with_timeout(Duration::from_secs(60));
+    let error = client
         .post(RECOVERY, &request)
         .await
         .unwrap_err()
         .to_string();
     assert!(
-        refused.contains("epoch 1 of this cluster was claimed by n9"),
-        "{refused}"
+        error.contains("epoch 1 of this cluster was claimed by n9"),
+        "{error}"
     );
 }
 
@@ -385,14 +386,14 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
 #[actix::test]
 async fn no_restore_begins_while_the_cluster_is_running() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let written = write(&hosts[0].client(&wires), "kept").await;
-    wait_for_snapshot(&bucket, written).await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let last_write = write(&hosts[0].client(&net), "kept").await;
+    wait_for_snapshot(&bucket, last_write).await;
     let mut other = options(9);
     other.seeds = vec![other.listen.clone()];
     other.init = true;
-    let other = start(&wires, &bucket, other, 9).await;
+    let other = start(&net, &bucket, other, 9).await;
     sleep(Duration::from_secs(60)).await;
     assert_eq!(epoch(&other), None);
     assert!(hosts.iter().all(|host| epoch(host) == Some(0)));
@@ -405,70 +406,68 @@ async fn no_restore_begins_while_the_cluster_is_running() {
 
 /// All seeds are lost. A standby that is not a seed survives, and its state may be newer than the archive's state.
 #[actix::test]
-async fn empty_seeds_wait_for_the_operator_if_there_is_a_survivor() {
+async fn restarted_seeds_do_not_restore_while_a_survivor_is_alive() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let standby = start(&wires, &bucket, options(4), 4).await;
-    let written = write(&hosts[0].client(&wires), "kept").await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let standby = start(&net, &bucket, options(4), 4).await;
+    let last_write = write(&hosts[0].client(&net), "kept").await;
     let has_write = || {
-        let known = standby.node.cluster_view.borrow();
-        let known = known.as_ref();
-        known.is_some_and(|known| known.view.revision() >= written)
+        let replica = standby.node.cluster_view.borrow();
+        let replica = replica.as_ref();
+        replica.is_some_and(|replica| replica.view.revision() >= last_write)
     };
     eventually("the standby has the write", has_write).await;
     // Wait until the standby's registration is saved too.
     sleep(Duration::from_secs(60)).await;
     drop(hosts);
-    let hosts = start_seeds(&wires, &bucket, 100).await;
+    let hosts = start_seeds(&net, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
     assert!(has_write(), "the survivor should still have the write");
     drop(standby);
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert!(exists(&hosts[0].client(&wires), "kept").await);
+    assert!(exists(&hosts[0].client(&net), "kept").await);
 }
 
 /// Both nodes have `--init`, and read the archive at the same time.
 #[actix::test]
 async fn one_of_two_simultaneous_single_node_restores_wins() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
     bucket.delay.set(Duration::from_secs(1));
     let mut hosts = Vec::new();
     for number in [7, 8] {
         let mut options = options(number);
         options.seeds = vec![options.listen.clone()];
         options.init = true;
-        hosts.push(start(&wires, &bucket, options, number.into()).await);
+        hosts.push(start(&net, &bucket, options, number.into()).await);
     }
     sleep(Duration::from_secs(60)).await;
-    let leading = hosts.iter().filter(|host| host.leads()).count();
+    let leader_count = hosts.iter().filter(|host| host.leads()).count();
     let claims = bucket.names("generations/").len();
-    assert_eq!((leading, claims), (1, 1));
+    assert_eq!((leader_count, claims), (1, 1));
 }
 
 #[actix::test]
 async fn a_recovery_claims_its_epoch() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let mut hosts = start_three(&wires, &bucket, 0).await;
-    write(&hosts[0].client(&wires), "before").await;
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let mut hosts = start_three(&net, &bucket, 0).await;
+    write(&hosts[0].client(&net), "before").await;
     sleep(Duration::from_secs(2)).await;
     hosts.truncate(1);
     sleep(Duration::from_secs(10)).await;
-    let client = hosts[0]
-        .client(&wires)
-        .with_deadline(Duration::from_secs(60));
+    let client = hosts[0].client(&net).with_timeout(Duration::from_secs(60));
     let mut request = json!({"dead": ["n2", "n3"]});
     request["confirm"] = client.post(RECOVERY, &request).await.unwrap()["confirm"].clone();
     bucket.broken.set(true);
-    let refused = client
+    let error = client
         .post(RECOVERY, &request)
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("no recovery was started"), "{refused}");
+    assert!(error.contains("no recovery was started"), "{error}");
     bucket.broken.set(false);
     client.post(RECOVERY, &request).await.unwrap();
     eventually("the node leads", || hosts[0].leads()).await;
@@ -492,14 +491,14 @@ fn manifests() -> Vec<Manifest> {
             "metadata": { "name": name, "namespace": namespace }, "data": data,
         })
     };
-    let bad = json!({
+    let invalid_deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "bad" }, "spec": {},
     });
     let namespace =
         json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "mine" } });
     vec![
         manifest(1, config_map("one", "mine", json!({ "a": "manifest" }))),
-        manifest(2, bad),
+        manifest(2, invalid_deployment),
         manifest(3, config_map("two", "default", json!({ "a": "manifest" }))),
         manifest(4, namespace),
     ]
@@ -508,13 +507,13 @@ fn manifests() -> Vec<Manifest> {
 #[actix::test]
 async fn manifests_are_applied_once_after_each_bootstrap() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let with_manifests = async |seed: u64| {
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let start_with_manifests = async |rng_seed: u64| {
         let mut hosts = Vec::new();
         for number in 1..=3 {
             let mut options = options(number);
             options.manifests = manifests();
-            hosts.push(start(&wires, &bucket, options, seed + u64::from(number)).await);
+            hosts.push(start(&net, &bucket, options, rng_seed + u64::from(number)).await);
         }
         eventually("a leader", || hosts.iter().any(Host::leads)).await;
         hosts
@@ -523,9 +522,9 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
         let path = format!("/api/v1/namespaces/kube-system/configmaps/kagero-manifests-{epoch}");
         retry_until_ok("the marker", || client.get(&path)).await
     };
-    let two = format!("{CONFIG_MAPS}/two");
-    let mut hosts = with_manifests(0).await;
-    let client = hosts[0].client(&wires);
+    let map_path = format!("{CONFIG_MAPS}/two");
+    let mut hosts = start_with_manifests(0).await;
+    let client = hosts[0].client(&net);
     let marker = wait_for_marker(&client, 0).await;
     assert_eq!(
         (&marker["data"]["applied"], &marker["data"]["refused"]),
@@ -540,55 +539,55 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
         .await
         .unwrap();
     let mut events = events["items"].as_array().unwrap().iter();
-    let refused = events
+    let event = events
         .find(|event| event["reason"] == "ManifestRefused")
         .unwrap();
-    assert_eq!(refused["involvedObject"]["kind"], "Deployment");
-    let message = refused["message"].as_str().unwrap();
+    assert_eq!(event["involvedObject"]["kind"], "Deployment");
+    let message = event["message"].as_str().unwrap();
     assert!(message.starts_with("all.yaml, document 2: "), "{message}");
 
-    // Another leader does not overwrite later changes.
+    // A new leader does not apply the manifests again, so a user's change stays.
     let patch = json!({ "data": { "a": "mine", "b": "mine" } });
-    let patched = client.patch(&two, Patch::Merge, &patch).await.unwrap();
+    let patched = client.patch(&map_path, Patch::Merge, &patch).await.unwrap();
     let leader = hosts.iter().position(Host::leads).unwrap();
     drop(hosts.remove(leader));
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
     sleep(Duration::from_secs(20)).await;
-    let client = hosts[0].client(&wires);
-    assert_eq!(client.get(&two).await.unwrap()["data"]["a"], "mine");
+    let client = hosts[0].client(&net);
+    assert_eq!(client.get(&map_path).await.unwrap()["data"]["a"], "mine");
     wait_for_snapshot(&bucket, revision(&patched)).await;
     drop(hosts);
 
     // The next bootstrap merges the manifests into the restored state.
-    let hosts = with_manifests(100).await;
-    let client = hosts[0].client(&wires);
+    let hosts = start_with_manifests(100).await;
+    let client = hosts[0].client(&net);
     wait_for_marker(&client, 1).await;
-    let merged = client.get(&two).await.unwrap();
+    let merged = client.get(&map_path).await.unwrap();
     assert_eq!(merged["data"], json!({ "a": "manifest", "b": "mine" }));
 }
 
-/// Only one node has manifests, and it becomes leader later.
+/// Only n4 has manifests. It becomes the leader after the first leader has marked the manifests as applied.
 #[actix::test]
 async fn a_later_leader_does_not_apply_its_manifests() {
     tokio::time::pause();
-    let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = start_three(&wires, &bucket, 0).await;
-    let client = hosts[0].client(&wires);
+    let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
+    let hosts = start_three(&net, &bucket, 0).await;
+    let client = hosts[0].client(&net);
     let path = "/api/v1/namespaces/kube-system/configmaps/kagero-manifests-0";
     let marker = retry_until_ok("the marker", || client.get(path)).await;
     assert!(marker["data"]["said"].is_string(), "{marker}");
-    let mut with_manifests = options(4);
-    with_manifests.manifests = manifests();
-    let with_manifests = start(&wires, &bucket, with_manifests, 4).await;
+    let mut n4 = options(4);
+    n4.manifests = manifests();
+    let n4 = start(&net, &bucket, n4, 4).await;
     wait_for_voters(&client, 3).await;
-    eventually("a standby", || epoch(&with_manifests) == Some(0)).await;
+    eventually("a standby", || epoch(&n4) == Some(0)).await;
     // Give all other nodes a termination notice, so that n4 becomes the leader.
     for name in ["n1", "n2", "n3"] {
         let notice = json!({ "node": name, "inMs": 600_000 });
         let path = "/kagero/v1/evictions";
         retry_until_ok("a notice", || client.post(path, &notice)).await;
     }
-    eventually("the node leads", || with_manifests.leads()).await;
+    eventually("the node leads", || n4.leads()).await;
     sleep(Duration::from_secs(20)).await;
-    assert!(!exists(&with_manifests.client(&wires), "two").await);
+    assert!(!exists(&n4.client(&net), "two").await);
 }

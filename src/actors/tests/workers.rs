@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use actix::Actor;
-use kagero_trust::{Allowed, ClusterSecret, JoinRequest, JoinTokens, WorkerCertificate, WorkerKey};
+use kagero_trust::{
+    ClusterSecret, JoinRequest, JoinTokenIssuer, TokenScope, WorkerCertificate, WorkerKey,
+};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use crate::actors::membership::workers::WorkerDesk;
+use crate::actors::membership::workers::WorkerService;
 use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
 use crate::actors::protocol::commit::Commit;
 use crate::actors::protocol::dial::{Connection, dial, dial_node, greet};
@@ -23,10 +25,10 @@ use crate::actors::protocol::workers::{CertificateRequest, PodCertificateCall, P
 use crate::actors::testing::host::{
     Host, contact, env, eventually, options, peer_address, retry_until_ok,
 };
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::cli::client::Client;
 use crate::env::clock::{Clock, SystemClock};
-use crate::env::network::{Network, Speaker};
+use crate::env::network::{Network, PeerRole};
 use crate::raft::{ClusterId, Configuration, PeerId};
 use crate::resource::Status;
 use crate::resource::cache::nodes::INCARNATION;
@@ -37,8 +39,8 @@ pub(super) fn secret() -> ClusterSecret {
     ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap()
 }
 
-fn token_scope() -> Allowed {
-    Allowed {
+fn token_scope() -> TokenScope {
+    TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["n4".to_owned()],
         labels: BTreeMap::from([("pool".to_owned(), "spot".to_owned())]),
@@ -46,44 +48,45 @@ fn token_scope() -> Allowed {
     }
 }
 
-pub(super) fn worker() -> Speaker {
-    worker_process(1)
+/// The certified identity of the worker n4 that [`member_and_worker`] starts.
+pub(super) fn worker() -> PeerRole {
+    worker_process_identity(1)
 }
 
 /// The certified identity of a process of the worker n4. Each `number` gives a different process, with its own key.
-pub(super) fn worker_process(number: u8) -> Speaker {
-    let wish = JoinRequest {
+pub(super) fn worker_process_identity(number: u8) -> PeerRole {
+    let request = JoinRequest {
         node: "n4".to_owned(),
         labels: BTreeMap::new(),
     };
     let now = SystemTime::from(SystemClock::new().wall());
     let key = WorkerKey::new([number; 32]);
-    let chain = JoinTokens::new(&secret()).certify(
-        (&token_scope(), &wish),
+    let chain = JoinTokenIssuer::new(&secret()).certify(
+        (&token_scope(), &request),
         (&key.public, None),
         now,
         [2; 32],
     );
-    Speaker::Worker(Rc::new(
-        WorkerCertificate::read(&chain.unwrap()[0]).unwrap(),
+    PeerRole::Worker(Rc::new(
+        WorkerCertificate::parse(&chain.unwrap()[0]).unwrap(),
     ))
 }
 
 /// Starts a cluster that has one member (n1) and one worker (n4).
-pub(super) async fn member_and_worker(wires: &Wires) -> (Host, Host) {
-    let start = async |number: u16, speaker: Speaker| {
-        let mut node_env = env(wires, number.into());
-        node_env.network = wires.network_as(speaker.clone(), &secret());
+pub(super) async fn member_and_worker(net: &TestNet) -> (Host, Host) {
+    let start = async |number: u16, peer_role: PeerRole| {
+        let mut node_env = env(net, number.into());
+        node_env.network = net.network_as(peer_role.clone(), &secret());
         let mut options = options(number);
         options.seeds = vec![peer_address(1)];
-        options.init = speaker == Speaker::Member;
+        options.init = peer_role == PeerRole::Member;
         options.labels = BTreeMap::from([("pool".to_owned(), "database".to_owned())]);
-        if speaker != Speaker::Member {
+        if peer_role != PeerRole::Member {
             options.pod_cidr = "192.0.2.0/24".to_owned();
         }
         Host::start_in(node_env, options).await
     };
-    let member = start(1, Speaker::Member).await;
+    let member = start(1, PeerRole::Member).await;
     eventually("a leader", || member.leads()).await;
     let worker = start(4, worker()).await;
     (member, worker)
@@ -115,6 +118,7 @@ async fn create_pod(client: &Client, name: &str, node: &str) -> PodName {
     }
 }
 
+/// Sends a call to the member n1, and returns the answer.
 pub(super) async fn ask(network: &dyn Network, call: Call) -> Result<Answer, Status> {
     let (outbox, mut inbox) = dial(network, &peer_address(1), None).await.unwrap();
     outbox.send(&FromDialler::Call { id: 1, call }).unwrap();
@@ -124,8 +128,8 @@ pub(super) async fn ask(network: &dyn Network, call: Call) -> Result<Answer, Sta
     }
 }
 
-/// The names of an enum's variants, obtained through its deserialiser.
-fn variants<T: serde::de::DeserializeOwned>() -> BTreeSet<String> {
+/// The names of an enum's variants. They are parsed from the error that serde returns for an unknown variant.
+fn variant_names<T: serde::de::DeserializeOwned>() -> BTreeSet<String> {
     let error = serde_json::from_value::<T>(json!("?")).err().unwrap();
     let error = error.to_string();
     let (_, names) = error.split_once("expected one of ").unwrap();
@@ -133,7 +137,7 @@ fn variants<T: serde::de::DeserializeOwned>() -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-fn variant(value: &impl serde::Serialize) -> String {
+fn variant_name(value: &impl serde::Serialize) -> String {
     match serde_json::to_value(value).unwrap() {
         Value::String(name) => name,
         Value::Object(fields) => fields.into_iter().next().unwrap().0,
@@ -146,8 +150,9 @@ fn pod_certificate_call(pod: PodName) -> Call {
     Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }))
 }
 
-/// One example of every call, with the status code that a worker should get. The code 0 means success.
-fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
+/// One example of every call, with the status code that a worker should get. The code 0 means success. `foreign_pod` is
+/// a pod of another node.
+fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
     let cluster = ClusterId { id: 1, epoch: 1 };
     let certificate = |node: &str| {
         Call::GetCertificate(Box::new(CertificateRequest {
@@ -197,8 +202,8 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
         (certificate("n4"), 0),
         (certificate("n1"), 403),
         (join(1), 403),
-        (pod_certificate_call(others_pod.clone()), 404),
-        (Call::GetTokens(others_pod), 404),
+        (pod_certificate_call(foreign_pod.clone()), 404),
+        (Call::GetTokens(foreign_pod), 404),
         (
             Call::Form {
                 cluster,
@@ -250,11 +255,11 @@ async fn is_answered((outbox, mut inbox): Connection, frame: &FromDialler) -> bo
 }
 
 #[actix::test]
-async fn stolen_worker_reads_only_what_its_pods_may_read() {
+async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let (member, _worker) = member_and_worker(&wires).await;
-    let client = member.client(&wires);
+    let net = TestNet::default();
+    let (member, _worker) = member_and_worker(&net).await;
+    let client = member.client(&net);
     let node = wait_for_worker_node(&client).await;
     assert_eq!(
         node["metadata"]["labels"]["pool"], "spot",
@@ -264,32 +269,36 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
         create_pod(&client, "own", "n4").await,
         create_pod(&client, "other", "n1").await,
     );
-    let thief = wires.network_as(worker(), &secret());
-    let Ok(Answer::Tokens(tokens)) = ask(&*thief, Call::GetTokens(own)).await else {
+    let attacker = net.network_as(worker(), &secret());
+    let Ok(Answer::Tokens(tokens)) = ask(&*attacker, Call::GetTokens(own)).await else {
         panic!("a worker must get its own pod's tokens");
     };
     assert_eq!(tokens.len(), 1);
     let calls = calls(other);
-    let tried: BTreeSet<_> = calls.iter().map(|(call, _)| variant(call)).collect();
-    assert_eq!(tried, variants::<Call>(), "every call should be tested");
+    let tested: BTreeSet<_> = calls.iter().map(|(call, _)| variant_name(call)).collect();
+    assert_eq!(
+        tested,
+        variant_names::<Call>(),
+        "every call should be tested"
+    );
     for (call, expected) in calls {
-        let answer = ask(&*thief, call.clone()).await;
+        let answer = ask(&*attacker, call.clone()).await;
         let code = answer.as_ref().map_or_else(|status| status.code, |_| 0);
         assert_eq!(code, expected, "{call:?}: {answer:?}");
-        let stranger = wires.network_as(Speaker::Stranger, &secret());
+        let stranger = net.network_as(PeerRole::Stranger, &secret());
         let answer = ask(&*stranger, call.clone()).await;
         assert_eq!(answer.unwrap_err().code, 403, "{call:?}");
     }
     let frames = frames();
-    let tried = frames.iter().map(|(frame, _)| variant(frame));
-    let tried: BTreeSet<_> = tried.chain(["Call".to_owned()]).collect();
+    let tested = frames.iter().map(|(frame, _)| variant_name(frame));
+    let tested: BTreeSet<_> = tested.chain(["Call".to_owned()]).collect();
     assert_eq!(
-        tried,
-        variants::<FromDialler>(),
+        tested,
+        variant_names::<FromDialler>(),
         "every frame should be tested"
     );
     for (frame, expected) in frames {
-        let connection = dial(&*thief, &peer_address(1), None).await.unwrap();
+        let connection = dial(&*attacker, &peer_address(1), None).await.unwrap();
         assert_eq!(is_answered(connection, &frame).await, expected, "{frame:?}");
     }
 }
@@ -298,13 +307,13 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
 #[actix::test]
 async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let (member, worker) = member_and_worker(&wires).await;
-    let client = member.client(&wires);
+    let net = TestNet::default();
+    let (member, worker) = member_and_worker(&net).await;
+    let client = member.client(&net);
     wait_for_worker_node(&client).await;
     let own = create_pod(&client, "own", "n4").await;
-    let thief = wires.network_as(worker_process(2), &secret());
-    let refused = ask(&*thief, Call::GetTokens(own)).await.unwrap_err();
+    let attacker = net.network_as(worker_process_identity(2), &secret());
+    let refused = ask(&*attacker, Call::GetTokens(own)).await.unwrap_err();
     assert_eq!(refused.code, 404, "expected no tokens: {refused:?}");
     let renewal = Call::GetCertificate(Box::new(CertificateRequest {
         token: "none".to_owned(),
@@ -314,34 +323,39 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
         },
         public_key: WorkerKey::new([3; 32]).public.into(),
     }));
-    let refused = ask(&*thief, renewal).await.unwrap_err();
+    let refused = ask(&*attacker, renewal).await.unwrap_err();
     assert_eq!(refused.code, 403, "expected no renewal: {refused:?}");
-    let holder = || worker.node.id.to_string();
+    let worker_id = || worker.node.id.to_string();
     for (number, address) in [(5, peer_address(4)), (6, peer_address(6))] {
-        let mut node_env = env(&wires, number.into());
-        node_env.network = wires.network_as(worker_process(2), &secret());
+        let mut node_env = env(&net, number.into());
+        node_env.network = net.network_as(worker_process_identity(2), &secret());
         let mut options = options(number);
         (options.name, options.machine_id) = ("n4".to_owned(), "machine-4".to_owned());
         (options.seeds, options.advertise) = (vec![peer_address(1)], Some(address.clone()));
         options.pod_cidr = "192.0.2.0/24".to_owned();
-        let _thief = Host::start_in(node_env, options).await;
+        let _attacker = Host::start_in(node_env, options).await;
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let node = client.get("/api/v1/nodes/n4").await.unwrap();
             let incarnation = &node["metadata"]["annotations"][INCARNATION];
-            assert_eq!(*incarnation, holder(), "a thief at {address} took the name");
+            assert_eq!(
+                *incarnation,
+                worker_id(),
+                "an attacker at {address} took the name"
+            );
         }
     }
     assert_eq!(*worker.node.ended.borrow(), None);
 }
 
-/// If a worker could choose its range, the other nodes would send all packets for that range to the worker.
+/// If a worker could choose the IP range of its pods, the other nodes would send all packets for that range to the
+/// worker.
 #[actix::test]
 async fn a_worker_does_not_choose_the_range_of_its_pods() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let (member, _worker) = member_and_worker(&wires).await;
-    let node = wait_for_worker_node(&member.client(&wires)).await;
+    let net = TestNet::default();
+    let (member, _worker) = member_and_worker(&net).await;
+    let node = wait_for_worker_node(&member.client(&net)).await;
     let range = node["spec"]["podCIDR"].as_str().unwrap();
     assert!(range.starts_with("10.42."), "{range}");
 }
@@ -349,32 +363,32 @@ async fn a_worker_does_not_choose_the_range_of_its_pods() {
 #[actix::test]
 async fn revoked_worker_is_cut_off_within_seconds() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let (member, _worker) = member_and_worker(&wires).await;
-    let client = member.client(&wires);
+    let net = TestNet::default();
+    let (member, _worker) = member_and_worker(&net).await;
+    let client = member.client(&net);
     wait_for_worker_node(&client).await;
-    let thief = wires.network_as(worker(), &secret());
-    let (outbox, mut inbox) = dial(&*thief, &peer_address(1), None).await.unwrap();
+    let attacker = net.network_as(worker(), &secret());
+    let (outbox, mut inbox) = dial(&*attacker, &peer_address(1), None).await.unwrap();
     outbox.send(&FromDialler::Follow).unwrap();
     assert!(matches!(
         inbox.next().await,
         Some(Ok(FromListener::News(_)))
     ));
-    let revoked = json!({"metadata": {"name": "kagero-revoked"}, "data": {"tokens": "spot"}});
-    let maps = "/api/v1/namespaces/kube-system/configmaps";
-    retry_until_ok("the revocation", || client.post(maps, &revoked)).await;
-    let ended = async { while let Some(Ok(_)) = inbox.next().await {} };
-    timeout(Duration::from_secs(5), ended).await.unwrap();
-    assert_eq!(ask(&*thief, Call::Who).await.unwrap_err().code, 403);
+    let revocation = json!({"metadata": {"name": "kagero-revoked"}, "data": {"tokens": "spot"}});
+    let config_maps = "/api/v1/namespaces/kube-system/configmaps";
+    retry_until_ok("the revocation", || client.post(config_maps, &revocation)).await;
+    let until_closed = async { while let Some(Ok(_)) = inbox.next().await {} };
+    timeout(Duration::from_secs(5), until_closed).await.unwrap();
+    assert_eq!(ask(&*attacker, Call::Who).await.unwrap_err().code, 403);
     let renewal = CertificateRequest {
-        token: JoinTokens::new(&secret()).sign(&token_scope()),
+        token: JoinTokenIssuer::new(&secret()).sign(&token_scope()),
         wish: JoinRequest {
             node: "n4".to_owned(),
             labels: BTreeMap::new(),
         },
         public_key: WorkerKey::new([1; 32]).public.into(),
     };
-    let stranger = wires.network_as(Speaker::Stranger, &secret());
+    let stranger = net.network_as(PeerRole::Stranger, &secret());
     let refused = ask(&*stranger, Call::GetCertificate(Box::new(renewal))).await;
     assert!(refused.unwrap_err().message.contains("was revoked"));
 }
@@ -382,9 +396,9 @@ async fn revoked_worker_is_cut_off_within_seconds() {
 #[actix::test]
 async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let _hosts = member_and_worker(&wires).await;
-    let stranger = wires.network_as(Speaker::Stranger, &secret());
+    let net = TestNet::default();
+    let _hosts = member_and_worker(&net).await;
+    let stranger = net.network_as(PeerRole::Stranger, &secret());
     let (outbox, mut inbox) = dial(&*stranger, &peer_address(1), None).await.unwrap();
     let call = Call::GetTokens(PodName {
         namespace: "a".repeat(40 << 10),
@@ -396,32 +410,36 @@ async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
     assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
 }
 
-/// Without this check, a worker could register a member's address. The leader would then open the worker's session
-/// with that member, and the member would stop its own pods.
+/// If the leader did not check who answers at an address, a worker could register a member's address. The leader would
+/// then open the worker's session with that member, and the member would stop its own pods.
 #[actix::test]
 async fn dialling_a_node_checks_its_registered_identity() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let _hosts = member_and_worker(&wires).await;
-    let leader = wires.network_as(Speaker::Member, &secret());
-    for (at, name, token, expected) in [
+    let net = TestNet::default();
+    let _hosts = member_and_worker(&net).await;
+    let leader = net.network_as(PeerRole::Member, &secret());
+    for (machine, name, token, should_connect) in [
         (1, "n1", None, true),
         (4, "n4", Some("spot"), true),
         (1, "n4", Some("spot"), false),
         (4, "n4", Some("another"), false),
         (4, "n4", None, false),
     ] {
-        let dialled = dial_node(&*leader, &peer_address(at), name, token).await;
-        assert_eq!(dialled.is_ok(), expected, "{name} with {token:?} at {at}");
+        let dialled = dial_node(&*leader, &peer_address(machine), name, token).await;
+        assert_eq!(
+            dialled.is_ok(),
+            should_connect,
+            "{name} with {token:?} at machine {machine}"
+        );
     }
 }
 
 #[test]
 fn an_oversized_contact_from_a_worker_is_rejected() {
-    let mut long = contact(4);
-    assert!(WorkerDesk::trusted_contact(&worker(), long.clone(), &contact(1)).is_ok());
-    long.boot_id = "a".repeat(1 << 20);
-    assert!(WorkerDesk::trusted_contact(&worker(), long, &contact(1)).is_err());
+    let mut worker_contact = contact(4);
+    assert!(WorkerService::trusted_contact(&worker(), worker_contact.clone(), &contact(1)).is_ok());
+    worker_contact.boot_id = "a".repeat(1 << 20);
+    assert!(WorkerService::trusted_contact(&worker(), worker_contact, &contact(1)).is_err());
 }
 
 /// A worker may listen at the address of a seed. The answers of the seeds become a new cluster's first configuration,
@@ -430,7 +448,7 @@ fn an_oversized_contact_from_a_worker_is_rejected() {
 fn the_vote_and_quota_that_a_worker_reports_are_ignored() {
     let mut contact = contact(4);
     (contact.may_vote, contact.state_quota) = (true, 1);
-    let reported = Answer::Who(Identity {
+    let answer = Answer::Who(Identity {
         id: PeerId(4),
         contact,
         cluster: None,
@@ -441,7 +459,7 @@ fn the_vote_and_quota_that_a_worker_reports_are_ignored() {
         apis: Vec::new(),
         replicas: Vec::new(),
     });
-    let Some(Answer::Who(identity)) = reported.trusted_part(&worker()) else {
+    let Some(Answer::Who(identity)) = answer.trusted_part(&worker()) else {
         panic!("the worker's own name must be accepted");
     };
     assert_eq!(
@@ -453,24 +471,27 @@ fn the_vote_and_quota_that_a_worker_reports_are_ignored() {
 #[actix::test]
 async fn a_worker_that_sends_an_unrequested_answer_is_disconnected() {
     tokio::time::pause();
-    let (wires, address) = (Wires::default(), peer_address(4));
-    let network = wires.network_as(worker(), &secret());
+    let (net, address) = (TestNet::default(), peer_address(4));
+    let network = net.network_as(worker(), &secret());
     let mut listener = network.listen(&address).await.unwrap();
-    let client = RpcClient::new(wires.network_as(Speaker::Member, &secret())).start();
+    let client = RpcClient::new(net.network_as(PeerRole::Member, &secret())).start();
     let response = client.send(RpcRequest {
         address,
         call: Call::Who,
         deadline: Instant::now() + Duration::from_secs(60),
     });
-    let unasked_reply = async {
-        let greeted = greet(listener.accept().await.unwrap().0).await.unwrap();
+    let unrequested_answer = async {
+        let connection = greet(listener.accept().await.unwrap().0).await.unwrap();
         let answer = Ok(Answer::Formed);
-        let sent = greeted
+        let sent = connection
             .outbox
             .send(&FromListener::Answer { id: 999, answer });
         sent.unwrap();
-        greeted
+        connection
     };
-    let (response, _open) = tokio::join!(timeout(Duration::from_secs(2), response), unasked_reply);
+    let (response, _open_connection) = tokio::join!(
+        timeout(Duration::from_secs(2), response),
+        unrequested_answer
+    );
     assert!(matches!(response, Ok(Ok(Err(RpcError::Lost(_))))));
 }

@@ -29,10 +29,10 @@ use crate::env::probe::{NetworkProber, Prober};
 use crate::env::runtime::{ContainerRuntime, ListError};
 use crate::env::tcp::Tcp;
 use crate::env::turns::Turns;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 
-/// The pause before a step that continues the work of the previous step. Other tasks on the thread run during the
-/// pause, which is about as long as one step.
+/// If a step of the agent leaves work unfinished, the next step follows after this pause. Other tasks on the thread run
+/// during the pause, which is about as long as one step.
 const STEP_DELAY: Duration = Duration::from_millis(20);
 /// How often back-offs and deadlines are checked.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the agent checks whether leases have ended.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LEASE_CHECK_INTERVAL_MS);
-/// Shortest time between two listings. Listing 100 containers costs an engine 10 ms.
+/// The minimum time between two listings of the containers. An engine needs 10 ms to list 100 containers.
 const RELIST_MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
 const OPERATIONS_MAX: usize = 8;
@@ -53,7 +53,7 @@ const OVERDUE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the engine to report the pods' usage. It is short, so that metrics do not delay a reply to the
 /// leader.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time limit for a listing. An engine under load takes seconds. No other listing begins before this one has ended.
+/// The timeout for listing the containers, which takes a busy engine seconds. Only one listing runs at a time.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 mod certificates;
@@ -68,16 +68,17 @@ mod supplies;
 mod tokens;
 mod turns;
 
-use decode::Decoded;
+use decode::DecodedAssignment;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 pub use tokens::TokenIssuer;
 use tokens::Tokens;
 use turns::FairQueue;
 
+/// An operation has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Performed {
+struct OperationEnded {
     ticket: u64,
     uid: Uid,
     lane: OperationLane,
@@ -100,10 +101,12 @@ struct Overdue {
     uid: Uid,
 }
 
+/// A listing of the containers has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Listed {
-    performed: u64,
+    /// The number of operations that had ended when the listing began.
+    ended_count: u64,
     result: Result<Inventory, ListError>,
 }
 
@@ -111,12 +114,13 @@ struct Listed {
 #[rtype(result = "()")]
 struct RuntimeChanged;
 
+/// An operation with its ticket (the number that the agent gave it) and the UID of its pod.
 type QueuedOperation = (u64, Uid, Operation);
 
 /// The actor.
 ///
-/// Invariants: at most one listing is in progress. `running` never exceeds [`OPERATIONS_MAX`]. `slow_running` exceeds
-/// [`SLOW_OPERATIONS_MAX`] only because of overdue operations.
+/// Invariants: at most one listing is in progress. `running_count` never exceeds [`OPERATIONS_MAX`].
+/// `slow_running_count` exceeds [`SLOW_OPERATIONS_MAX`] only because of overdue operations.
 pub struct NodeAgent {
     agent: Agent,
     runtime: Rc<dyn ContainerRuntime>,
@@ -132,28 +136,30 @@ pub struct NodeAgent {
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
     slow_queue: VecDeque<QueuedOperation>,
-    /// Hundreds of pulls may begin together, and each parses its pull secrets. So other tasks get turns between them.
+    /// Lets other tasks run between pulls. Hundreds of pulls may begin together, and each parses its pull secrets.
     pull_turns: Turns,
-    running: usize,
-    slow_running: usize,
+    running_count: usize,
+    slow_running_count: usize,
     is_listing: bool,
     should_relist: bool,
     /// Another step is scheduled.
     is_step_scheduled: bool,
-    listed_at: Duration,
-    /// The `clock` time from which the next description of the node includes the pods' usage.
+    last_listing_at: Duration,
+    /// When the pods' usage must next be measured for a description of the node, on the clock `Clock::now`.
     usage_due: Duration,
+    /// Why the last listing failed.
     problem: Option<String>,
     lease_store: LeaseStore,
     /// Threads that decode large assignments.
-    workers: Workers,
+    workers: WorkerThreads,
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
     held_starts: Option<policies::HeldStarts>,
 }
 
 impl NodeAgent {
-    /// An agent that reports to `reports`. It starts nothing before a leader has sent an assignment.
+    /// Creates an agent that sends its pods' statuses to `reports`. The agent starts nothing before a leader has sent
+    /// an assignment.
     pub fn new(
         node: NodeInfo,
         runtime: Rc<dyn ContainerRuntime>,
@@ -175,16 +181,16 @@ impl NodeAgent {
             machine: None,
             queue: FairQueue::default(),
             slow_queue: VecDeque::new(),
-            running: 0,
-            slow_running: 0,
+            running_count: 0,
+            slow_running_count: 0,
             is_listing: false,
             should_relist: false,
             is_step_scheduled: false,
-            listed_at: Duration::ZERO,
+            last_listing_at: Duration::ZERO,
             usage_due: Duration::ZERO,
             problem: None,
             lease_store: LeaseStore::unsaved(),
-            workers: Workers::none(),
+            workers: WorkerThreads::none(),
             tokens: Tokens::default(),
             held_starts: None,
         }
@@ -197,10 +203,10 @@ impl NodeAgent {
         Self { tokens, ..self }
     }
 
-    /// Gives the agent its own threads for decoding large assignments, so that other work does not delay the leader's
-    /// messages.
+    /// Gives the agent its own threads for decoding large assignments, so that an assignment does not wait behind other
+    /// computations.
     #[must_use]
-    pub fn with_workers(self, workers: &Workers) -> Self {
+    pub fn with_workers(self, workers: &WorkerThreads) -> Self {
         let workers = workers.separate_pool();
         Self { workers, ..self }
     }
@@ -271,31 +277,35 @@ impl Handler<AssignPods> for NodeAgent {
         let (maps, upsert) = (assign.maps, assign.upsert);
         let bytes = decode::total_bytes(&maps, &upsert);
         let workers = self.workers.clone();
-        let decoding = async move {
+        let decode_task = async move {
             workers
                 .run(bytes, || decode::decode_all(maps, upsert))
                 .await
         };
-        Box::pin(decoding.into_actor(self).map(move |decoded, agent, ctx| {
-            // Another leader may have sent an assignment meanwhile.
-            agent.check_assignment(leader_term, full)?;
-            let decoded = decoded.unwrap_or_else(|error| {
-                error!(%error, "assigned pods cannot be read");
-                Decoded::unreadable(uids)
-            });
-            let mut desired = Desired {
-                leader_term,
-                full,
-                maps: decoded.maps,
-                upsert: decoded.pods,
-                remove,
-                unreadable: decoded.unreadable,
-            };
-            agent.tokens.add_to(&mut desired, agent.clock.wall());
-            agent.step(Input::Desired(desired), ctx);
-            agent.ask_for_tokens(ctx);
-            Ok(())
-        }))
+        Box::pin(
+            decode_task
+                .into_actor(self)
+                .map(move |decoded, agent, ctx| {
+                    // Another leader may have sent an assignment meanwhile.
+                    agent.check_assignment(leader_term, full)?;
+                    let decoded = decoded.unwrap_or_else(|error| {
+                        error!(%error, "assigned pods cannot be read");
+                        DecodedAssignment::unreadable(uids)
+                    });
+                    let mut desired = Desired {
+                        leader_term,
+                        full,
+                        maps: decoded.maps,
+                        upsert: decoded.pods,
+                        remove,
+                        unreadable: decoded.unreadable,
+                    };
+                    agent.tokens.add_to(&mut desired, agent.clock.wall());
+                    agent.step(Input::Desired(desired), ctx);
+                    agent.ask_for_tokens(ctx);
+                    Ok(())
+                }),
+        )
     }
 }
 
@@ -324,22 +334,22 @@ impl NodeAgent {
     }
 }
 
-impl Handler<Performed> for NodeAgent {
+impl Handler<OperationEnded> for NodeAgent {
     type Result = ();
 
-    fn handle(&mut self, performed: Performed, ctx: &mut Self::Context) {
-        match performed.lane {
-            OperationLane::Ordinary => self.running -= 1,
-            OperationLane::Slow => self.slow_running -= 1,
+    fn handle(&mut self, ended: OperationEnded, ctx: &mut Self::Context) {
+        match ended.lane {
+            OperationLane::Ordinary => self.running_count -= 1,
+            OperationLane::Slow => self.slow_running_count -= 1,
             OperationLane::Overdue => {
-                self.slow_running -= 1;
-                self.queue.on_overdue_ended(&performed.uid);
+                self.slow_running_count -= 1;
+                self.queue.on_overdue_ended(&ended.uid);
             }
         }
         let input = Input::Performed {
-            ticket: performed.ticket,
-            uid: performed.uid,
-            outcome: performed.outcome,
+            ticket: ended.ticket,
+            uid: ended.uid,
+            outcome: ended.outcome,
         };
         self.step(input, ctx);
     }
@@ -350,8 +360,8 @@ impl Handler<Overdue> for NodeAgent {
 
     fn handle(&mut self, Overdue { uid }: Overdue, ctx: &mut Self::Context) {
         self.queue.on_overdue(&uid);
-        self.running -= 1;
-        self.slow_running += 1;
+        self.running_count -= 1;
+        self.slow_running_count += 1;
         self.start_queued(ctx);
     }
 }
@@ -364,9 +374,9 @@ impl Handler<Listed> for NodeAgent {
         match listed.result {
             Ok(inventory) => {
                 self.problem = None;
-                let performed = listed.performed;
+                let ended_count = listed.ended_count;
                 let input = Input::Listed {
-                    performed,
+                    ended_count,
                     inventory,
                 };
                 self.step(input, ctx);
@@ -441,16 +451,16 @@ impl NodeAgent {
     }
 
     fn start_queued(&mut self, ctx: &mut Context<Self>) {
-        while self.running < OPERATIONS_MAX
+        while self.running_count < OPERATIONS_MAX
             && let Some(queued) = self.queue.pop()
         {
-            self.running += 1;
+            self.running_count += 1;
             self.start_one(queued, OperationLane::Ordinary, ctx);
         }
-        while self.slow_running < SLOW_OPERATIONS_MAX
+        while self.slow_running_count < SLOW_OPERATIONS_MAX
             && let Some(queued) = self.slow_queue.pop_front()
         {
-            self.slow_running += 1;
+            self.slow_running_count += 1;
             self.start_one(queued, OperationLane::Slow, ctx);
         }
     }
@@ -468,11 +478,12 @@ impl NodeAgent {
             let name = operation.name();
             let mut lane = lane;
             let outcome = if may_begin {
-                let performing = Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
+                let operation_future =
+                    Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
                 let mut running_operation = std::pin::pin!(async move {
                     match turn {
-                        Some(turn) => turn.take(performing).await,
-                        None => performing.await,
+                        Some(turn) => turn.take(operation_future).await,
+                        None => operation_future.await,
                     }
                 });
                 if let Ok(outcome) =
@@ -492,7 +503,7 @@ impl NodeAgent {
             if let Outcome::Failed { message, .. } = &outcome {
                 info!(%uid, operation = name, %message, "operation failed");
             }
-            me.do_send(Performed {
+            me.do_send(OperationEnded {
                 ticket,
                 uid,
                 lane,
@@ -502,15 +513,15 @@ impl NodeAgent {
         ctx.spawn(work.into_actor(self));
     }
 
-    /// Lists the runtime now, or once the listing in progress has ended.
+    /// Lists the runtime's sandboxes and containers now, or once the listing in progress has ended.
     fn list(&mut self, ctx: &mut Context<Self>) {
         if self.is_listing {
             self.should_relist = true;
             return;
         }
         self.is_listing = true;
-        let wait = (self.listed_at + RELIST_MIN_INTERVAL).saturating_sub(self.clock.now());
-        self.listed_at = self.clock.now() + wait;
+        let wait = (self.last_listing_at + RELIST_MIN_INTERVAL).saturating_sub(self.clock.now());
+        self.last_listing_at = self.clock.now() + wait;
         ctx.run_later(wait, Self::list_now);
     }
 
@@ -519,7 +530,7 @@ impl NodeAgent {
     }
 
     fn list_now(&mut self, ctx: &mut Context<Self>) {
-        let performed = self.agent.performed();
+        let ended_count = self.agent.ended_count();
         let runtime = Rc::clone(&self.runtime);
         let me = ctx.address();
         let work = async move {
@@ -530,7 +541,10 @@ impl NodeAgent {
                     "no list within {seconds} s"
                 )))
             });
-            me.do_send(Listed { performed, result });
+            me.do_send(Listed {
+                ended_count,
+                result,
+            });
         };
         ctx.spawn(work.into_actor(self));
     }

@@ -10,11 +10,12 @@ use crate::env::runtime::ContainerRuntime;
 /// The maximum number of bytes of a command's output that are reported (the kubelet's `maxReadLength`).
 const OUTPUT_BYTES_MAX: usize = 10 << 10;
 
-/// Runs a check against a container, for at most `timeout`. `id` is the container's id in the runtime.
+/// Runs a check against a container, for at most `timeout`. `container_id` is the id that the runtime gave the
+/// container.
 pub(super) async fn check(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
-    id: &str,
+    container_id: &str,
     check: &Check,
     timeout: Duration,
 ) -> Verdict {
@@ -27,7 +28,8 @@ pub(super) async fn check(
     };
     match check {
         Check::Exec(command) => {
-            let result = tokio::time::timeout(timeout, run_command(runtime, id, command)).await;
+            let result =
+                tokio::time::timeout(timeout, run_command(runtime, container_id, command)).await;
             result.unwrap_or_else(|_| {
                 let (command, seconds) = (command.join(" "), timeout.as_secs());
                 Verdict::Failed(format!(
@@ -35,7 +37,7 @@ pub(super) async fn check(
                 ))
             })
         }
-        Check::Http(get) => prober.http(get, timeout).await,
+        Check::Http(request) => prober.http(request, timeout).await,
         Check::Tcp { host, port } => prober.tcp(&address(host, *port), timeout).await,
         Check::Grpc {
             host,
@@ -45,37 +47,43 @@ pub(super) async fn check(
             let address = address(host, *port);
             prober.grpc(&address, service, timeout).await
         }
-        Check::Sleep(time) => {
-            tokio::time::sleep((*time).min(timeout)).await;
+        Check::Sleep(duration) => {
+            tokio::time::sleep((*duration).min(timeout)).await;
             Verdict::Succeeded
         }
     }
 }
 
-async fn run_command(runtime: &dyn ContainerRuntime, id: &str, command: &[String]) -> Verdict {
+async fn run_command(
+    runtime: &dyn ContainerRuntime,
+    container_id: &str,
+    command: &[String],
+) -> Verdict {
     let spec = ExecSpec {
         command: command.to_vec(),
         ..ExecSpec::default()
     };
-    match runtime.exec(id, &spec).await {
+    match runtime.exec(container_id, &spec).await {
         Ok(exec) => collect_verdict(exec).await,
-        // If the command cannot be started, the probe fails. Other errors, such as an exited container, give no result.
+        // If the command cannot be started, the probe fails. After other errors, such as an exited container, the
+        // container's health is unknown.
         Err(ExecError::Command(text)) => Verdict::Failed(text),
         Err(error) => Verdict::Errored(error.to_string()),
     }
 }
 
+/// Waits for the command to end. If the command fails, the verdict contains the beginning of its output.
 async fn collect_verdict(mut exec: Exec) -> Verdict {
-    let mut captured = Vec::new();
+    let mut captured_output = Vec::new();
     while let Some(output) = exec.output.recv().await {
         match output {
             ExecOutput::Stdout(piece) | ExecOutput::Stderr(piece) => {
-                let space_left = OUTPUT_BYTES_MAX - captured.len();
-                captured.extend_from_slice(&piece[..piece.len().min(space_left)]);
+                let space_left = OUTPUT_BYTES_MAX - captured_output.len();
+                captured_output.extend_from_slice(&piece[..piece.len().min(space_left)]);
             }
             ExecOutput::Ended(Ok(0)) => return Verdict::Succeeded,
             ExecOutput::Ended(Ok(_)) => {
-                return Verdict::Failed(String::from_utf8_lossy(&captured).into_owned());
+                return Verdict::Failed(String::from_utf8_lossy(&captured_output).into_owned());
             }
             ExecOutput::Ended(Err(error)) => return Verdict::Errored(error.to_string()),
         }

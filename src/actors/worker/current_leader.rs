@@ -4,7 +4,8 @@ use actix::Message;
 
 use crate::raft::ClusterId;
 
-/// Get the leader of this node's session; `None` if no leader has sent a message recently.
+/// Asks for the leader that has a session with this node. The answer is `None` if no leader has sent a message
+/// recently.
 #[derive(Message)]
 #[rtype(result = "Option<CurrentLeader>")]
 pub struct GetCurrentLeader;

@@ -1,5 +1,5 @@
-//! [`Folders`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner in
-//! Kubernetes.
+//! [`FolderProvisioner`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner
+//! in Kubernetes.
 //!
 //! The actor reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the agent
 //! mounts the folders into pods. The folder is always changed first, and the PersistentVolume object second. If the
@@ -16,30 +16,30 @@ use memchr::memmem;
 use super::moves::Moves;
 pub use super::volume_support::Dependencies;
 use super::volume_support::folder_of;
-use crate::actors::protocol::messages::{Consistency, Read, Watch};
+use crate::actors::protocol::messages::{Consistency, GetView, Watch};
 use crate::control::Level;
 use crate::control::volumes::local_path::{self, FolderAction, folder_action, should_provision};
 use crate::resource::cache::storage::{RESTORE, class_name, parse_move_id};
 use crate::store::Record;
 
-/// The common key prefix of volumes and claims.
+/// The key prefix that matches both `persistentvolumes/` and `persistentvolumeclaims/`.
 const PREFIX: &str = "persistentvolume";
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The pause before the state is read again. It also applies while this node has not joined a cluster yet.
+/// The pause before the state is read again: after a watch has ended, or while this node has not joined a cluster.
 const REREAD_DELAY: Duration = Duration::from_millis(500);
 
 /// The actor. It has one task, which lasts as long as the node.
-pub struct Folders(pub Dependencies);
+pub struct FolderProvisioner(pub Dependencies);
 
-impl Actor for Folders {
+impl Actor for FolderProvisioner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let provisioner = Provisioner {
+        let provisioner = ProvisionerTask {
             deps: self.0.clone(),
             moves: Moves::new(self.0.clone()),
-            failed: BTreeMap::new(),
+            last_errors: BTreeMap::new(),
             checked_volumes: BTreeSet::new(),
         };
         ctx.spawn(provisioner.run().into_actor(self));
@@ -47,19 +47,19 @@ impl Actor for Folders {
 }
 
 /// The state of the task.
-struct Provisioner {
+struct ProvisionerTask {
     deps: Dependencies,
     moves: Moves,
     /// The last reported error for each claim or volume that failed, by the object's key.
-    failed: BTreeMap<String, String>,
+    last_errors: BTreeMap<String, String>,
     /// The volumes of this node whose folders have been checked since this process started.
     checked_volumes: BTreeSet<String>,
 }
 
-impl Provisioner {
+impl ProvisionerTask {
     async fn run(mut self) {
         loop {
-            let read = self.deps.read.send(Read(Consistency::AtLeast(0)));
+            let read = self.deps.read.send(GetView(Consistency::AtLeast(0)));
             let Ok(answer) = read.await else {
                 // The node is stopping.
                 return;
@@ -87,12 +87,12 @@ impl Provisioner {
                     if let Some(record) = &event.current {
                         self.reconcile(&event.key, record).await;
                     } else {
-                        self.failed.remove(&*event.key);
+                        self.last_errors.remove(&*event.key);
                         self.checked_volumes.remove(&*event.key);
                     }
                 }
                 let next = changes.events.recv();
-                batch = if self.failed.is_empty() {
+                batch = if self.last_errors.is_empty() {
                     match next.await {
                         Some(events) => events.to_vec(),
                         None => break,
@@ -124,14 +124,14 @@ impl Provisioner {
             self.reclaim(record).await
         };
         match result {
-            Ok(()) => drop(self.failed.remove(key)),
+            Ok(()) => drop(self.last_errors.remove(key)),
             Err(message) => {
                 tracing::warn!(
                     key,
                     message,
                     "cannot make or remove the folder of a PersistentVolume"
                 );
-                let previous_error = self.failed.insert(key.to_owned(), message.clone());
+                let previous_error = self.last_errors.insert(key.to_owned(), message.clone());
                 if previous_error.as_ref() != Some(&message) {
                     self.report_failure(json, &message);
                 }
@@ -145,7 +145,7 @@ impl Provisioner {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return;
         };
-        let (Some(recreate), Some(folder)) = (
+        let (Some(may_recreate), Some(folder)) = (
             local_path::may_recreate_local_folder(&volume, &self.deps.node),
             folder_of(&volume),
         ) else {
@@ -154,7 +154,7 @@ impl Provisioner {
         if self.deps.runtime.has_folder(folder) {
             return;
         }
-        let (reason, message) = if recreate {
+        let (reason, message) = if may_recreate {
             let size = local_path::enforced_size(&volume);
             if let Err(error) = self.deps.runtime.make_folder(folder, size).await {
                 tracing::warn!(folder, %error, "cannot recreate the folder of a PersistentVolume");
@@ -182,7 +182,8 @@ impl Provisioner {
         memmem::find(json, quoted_name.as_bytes()).is_some()
     }
 
-    /// Creates the folder for a claim that was assigned to this node, and then its volume.
+    /// Creates the folder for a claim that was assigned to this node, and then creates the PersistentVolume. If the
+    /// claim's volume is moving here from another node, starts its download instead.
     async fn provision(&self, json: &Bytes) -> Result<(), String> {
         let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(json) else {
             return Ok(());
@@ -190,23 +191,24 @@ impl Provisioner {
         if !should_provision(&claim, &self.deps.node) {
             return Ok(());
         }
-        let volume = local_path::volume_name(&claim.metadata);
+        let volume_name = local_path::volume_name(&claim.metadata);
         if let Some(move_id) = parse_move_id(&claim.metadata, RESTORE) {
             self.moves.fetch(&claim.metadata, move_id);
             return Ok(());
         }
         let class = class_name(&claim).unwrap_or_default();
-        let class = self.deps.class(class).await?;
-        let folder = local_path::folder_name(&volume, &claim.metadata);
-        let size = local_path::claimed_size(&claim, &class);
+        let class = self.deps.storage_class(class).await?;
+        let folder = local_path::folder_name(&volume_name, &claim.metadata);
+        let size = local_path::size_limit_for_claim(&claim, &class);
         let created = self.deps.runtime.make_folder(&folder, size).await;
         let path = created.map_err(|error| error.to_string())?;
-        let volume = local_path::create_volume_request(&claim, &class, &self.deps.node, &path);
-        self.deps.submit(volume).await.map(drop)
+        let request = local_path::create_volume_request(&claim, &class, &self.deps.node, &path);
+        self.deps.submit(request).await.map(drop)
     }
 
     /// Handles a volume that is being deleted: removes the folder if the reclaim policy requires it, and then removes
-    /// the volume's finalizer. Also starts this node's part of a move of the volume.
+    /// the volume's finalizer. If the volume is moving to another node, also starts its upload or removes the old local
+    /// copy.
     async fn reclaim(&self, record: &Record) -> Result<(), String> {
         let Ok(mut volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return Ok(());

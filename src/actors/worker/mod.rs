@@ -1,5 +1,5 @@
-//! The actors that every node runs for its pods. A node receives pods through its session with the leader, and runs
-//! them.
+//! The actors that run a node's pods. They exist on every node, not only on workers. A node receives its pods through
+//! its session with the leader.
 
 pub mod agent;
 mod checks;

@@ -34,7 +34,8 @@ use crate::store::View;
 
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// After this many failed downloads, this node gives up the claim, so that another node is chosen for the volume.
+/// After this many failed downloads, this node removes itself as the claim's selected node, so that another node is
+/// chosen for the volume.
 const FAILURES_MAX: u32 = 10;
 /// How often a move checks whether its next step can begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,18 +45,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Moves {
     deps: Dependencies,
     /// The names of the running tasks.
-    running: Rc<RefCell<BTreeSet<String>>>,
+    running_tasks: Rc<RefCell<BTreeSet<String>>>,
 }
 
 /// Reads an object from this node's copy of the state; `None` if it is absent or unreadable.
-fn read<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
+fn read_object<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
 /// Reads a volume, with its `resourceVersion` set for a conditional write.
 fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
     let key = format!("persistentvolumes//{name}");
-    let mut volume: PersistentVolume = read(view, &key)?;
+    let mut volume: PersistentVolume = read_object(view, &key)?;
     volume.metadata.resource_version = Some(view.get(&key)?.mod_revision.to_string());
     Some(volume)
 }
@@ -65,26 +66,27 @@ fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
 pub fn has_unsaved_volume(view: &View, node: &str) -> bool {
     let finder = memmem::Finder::new(node.as_bytes());
     let volumes = view.range("persistentvolumes/");
-    let mut on_node = volumes.filter(|(_, record)| finder.find(&record.value).is_some());
-    on_node.any(|(_, record)| {
+    let mut candidates = volumes.filter(|(_, record)| finder.find(&record.value).is_some());
+    candidates.any(|(_, record)| {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return false;
         };
         let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
         is_unsaved
             && folder_node(&volume) == Some(node)
-            && is_following(view, &volume) == Some(true)
+            && moves_with_pods(view, &volume) == Some(true)
     })
 }
 
-fn is_following(view: &View, volume: &PersistentVolume) -> Option<bool> {
-    let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    let (namespace, name) = (owner.namespace.as_deref()?, owner.name.as_deref()?);
+/// Whether the volume must move to another node together with its pods. `None` if the volume has no claim.
+fn moves_with_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
+    let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let (namespace, name) = (claim_ref.namespace.as_deref()?, claim_ref.name.as_deref()?);
     let key = format!("persistentvolumeclaims/{namespace}/{name}");
-    let claim: PersistentVolumeClaim = read(view, &key)?;
+    let claim: PersistentVolumeClaim = read_object(view, &key)?;
     let class = class_name(&claim).unwrap_or_default();
     let class: Option<StorageClass> =
-        read(view, &format!("storageclasses.storage.k8s.io//{class}"));
+        read_object(view, &format!("storageclasses.storage.k8s.io//{class}"));
     Some(follows_pods(&claim, class.as_ref(), volume))
 }
 
@@ -92,19 +94,19 @@ impl Moves {
     pub(super) fn new(deps: Dependencies) -> Self {
         Self {
             deps,
-            running: Rc::default(),
+            running_tasks: Rc::default(),
         }
     }
 
     /// Spawns a task, unless a task with the same name is already running.
     fn spawn_once(&self, name: String, work: impl Future<Output = ()> + 'static) {
-        if !self.running.borrow_mut().insert(name.clone()) {
+        if !self.running_tasks.borrow_mut().insert(name.clone()) {
             return;
         }
-        let running = self.running.clone();
+        let running_tasks = self.running_tasks.clone();
         tokio::task::spawn_local(async move {
             work.await;
-            running.borrow_mut().remove(&name);
+            running_tasks.borrow_mut().remove(&name);
         });
     }
 
@@ -113,12 +115,12 @@ impl Moves {
         let name = volume.metadata.name.clone().unwrap_or_default();
         if let Some(move_id) = pending_move_id(volume, &self.deps.node) {
             let moves = self.clone();
-            let job = format!("save {name} {move_id}");
-            self.spawn_once(job, async move { moves.save(&name, move_id).await });
+            let task_name = format!("save {name} {move_id}");
+            self.spawn_once(task_name, async move { moves.save(&name, move_id).await });
         } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str()) {
             let (moves, volume) = (self.clone(), volume.clone());
-            let job = format!("clean {name}");
-            self.spawn_once(job, async move {
+            let task_name = format!("clean {name}");
+            self.spawn_once(task_name, async move {
                 moves.remove_stale_copies(&name, &volume).await;
             });
         }
@@ -126,16 +128,16 @@ impl Moves {
 
     /// Creates the volume for a claim that was assigned to this node, from the data that another node has saved.
     pub(super) fn fetch(&self, claim: &ObjectMeta, move_id: u64) {
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let key = ObjectKey::new(text(&claim.namespace), text(&claim.name));
+        let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
+        let key = ObjectKey::new(or_empty(&claim.namespace), or_empty(&claim.name));
         let moves = self.clone();
-        let job = format!("fetch {key} {move_id}");
-        self.spawn_once(
-            job,
-            async move { moves.fetch_until_done(&key, move_id).await },
-        );
+        let task_name = format!("fetch {key} {move_id}");
+        self.spawn_once(task_name, async move {
+            moves.fetch_until_done(&key, move_id).await
+        });
     }
 
+    /// Returns the object store and the local volume store. A move needs both.
     fn stores(&self) -> Result<(&dyn Objects, &VolumeStore), String> {
         let objects = self.deps.objects.as_deref();
         let objects = objects.ok_or("this node has no object store; start it with --snapshots")?;
@@ -153,20 +155,20 @@ impl Moves {
             let Some(claim) = claim_of(&volume) else {
                 return;
             };
-            if !self.check_unused(&view, &claim).await {
+            if !self.is_unused_or_sleep(&view, &claim).await {
                 continue;
             }
-            let began = Instant::now();
+            let start_time = Instant::now();
             match self.upload(&view, &volume, &claim, move_id).await {
                 Ok(bytes) => {
-                    // A pod that was deleted by force may have started a container meanwhile.
+                    // Check again: a force-deleted pod may have started a container during the upload.
                     let Some((view, _)) = self.volume_to_save(name, move_id).await else {
                         return;
                     };
-                    if !self.check_unused(&view, &claim).await {
+                    if !self.is_unused_or_sleep(&view, &claim).await {
                         continue;
                     }
-                    let seconds = began.elapsed().as_secs_f64();
+                    let seconds = start_time.elapsed().as_secs_f64();
                     tracing::info!(volume = name, bytes, seconds, "saved a volume");
                     let megabytes = bytes / 1_000_000;
                     let message = format!(
@@ -199,7 +201,7 @@ impl Moves {
     }
 
     /// Returns true if no pod uses the claim. Otherwise sleeps briefly and returns false, so that the caller can retry.
-    async fn check_unused(&self, view: &View, claim: &ObjectMeta) -> bool {
+    async fn is_unused_or_sleep(&self, view: &View, claim: &ObjectMeta) -> bool {
         let delay = match self.is_used(view, claim).await {
             Ok(false) => return true,
             Ok(true) => POLL_INTERVAL,
@@ -241,7 +243,8 @@ impl Moves {
         let inventory = inventory.map_err(|error| error.to_string())?;
         let containers = inventory.containers.iter();
         Ok(containers.map(|container| &container.pod).any(|pod| {
-            let stored_pod = read::<Pod>(view, &format!("pods/{}/{}", pod.namespace, pod.name));
+            let stored_pod =
+                read_object::<Pod>(view, &format!("pods/{}/{}", pod.namespace, pod.name));
             stored_pod
                 .and_then(|stored_pod| stored_pod.metadata.uid)
                 .as_deref()
@@ -268,7 +271,7 @@ impl Moves {
         while let Some((_, volume)) = self.volume_to_save(name, move_id).await {
             match self
                 .deps
-                .submit(local_path::saved_request(&volume, move_id))
+                .submit(local_path::mark_saved_request(&volume, move_id))
                 .await
             {
                 Ok(true) => return true,
@@ -292,7 +295,8 @@ impl Moves {
         let Some(store) = runtime.volume_store() else {
             return;
         };
-        // A folder's name ends with the id of the move that created it. Ids grow, and the original folder has no id.
+        // A folder's name ends with the id of the move that created the folder. Later moves have larger ids. The
+        // original folder has no id (`None`), which compares as smaller than every id.
         let current_move_id = parse_move_id(&volume.metadata, RESTORE);
         let move_id_of = |folder: &str| {
             let end = folder.rsplit('_').next()?;
@@ -314,8 +318,8 @@ impl Moves {
         let (mut last_error, mut failures) = (String::new(), 0);
         while let Some((view, claim)) = self.claim_to_restore(key, move_id).await {
             let name = local_path::volume_name(&claim.metadata);
-            // If a volume exists, wait: either the old volume will soon be deleted, or the new volume will soon be
-            // bound.
+            // If a PersistentVolume with this name exists, wait. It is either the old volume, which will soon be
+            // deleted, or the new volume, which will soon be bound.
             let has_volume = read_volume(&view, &name).is_some();
             let result = if has_volume {
                 Ok(())
@@ -360,9 +364,9 @@ impl Moves {
         expected_move_id: u64,
     ) -> Option<(View, PersistentVolumeClaim)> {
         let view = self.deps.view().await?;
-        let path = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
-        let mut claim: PersistentVolumeClaim = read(&view, &path)?;
-        claim.metadata.resource_version = Some(view.get(&path)?.mod_revision.to_string());
+        let store_key = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
+        let mut claim: PersistentVolumeClaim = read_object(&view, &store_key)?;
+        claim.metadata.resource_version = Some(view.get(&store_key)?.mod_revision.to_string());
         let is_wanted = should_provision(&claim, &self.deps.node)
             && parse_move_id(&claim.metadata, RESTORE) == Some(expected_move_id);
         is_wanted.then_some((view, claim))
@@ -380,14 +384,14 @@ impl Moves {
         let folder = local_path::folder_name(&volume, meta);
         let class = self
             .deps
-            .class(class_name(claim).unwrap_or_default())
+            .storage_class(class_name(claim).unwrap_or_default())
             .await?;
-        let size = local_path::claimed_size(claim, &class);
+        let size = local_path::size_limit_for_claim(claim, &class);
         let path = if volumes.has_folder(&folder) {
             // The folder is complete. Only the PersistentVolume is missing.
             volumes.make_folder(&folder, size).await
         } else {
-            let began = Instant::now();
+            let start_time = Instant::now();
             let object = object_name(view, meta, move_id)?;
             let download = objects.download(&object).await;
             let download = download.map_err(|error| error.to_string())?;
@@ -395,14 +399,14 @@ impl Moves {
             let path = volumes.unpack_folder(&folder, size, pieces).await;
             tracing::info!(
                 volume,
-                seconds = began.elapsed().as_secs_f64(),
+                seconds = start_time.elapsed().as_secs_f64(),
                 "fetched a volume"
             );
             path
         };
         let path = path.map_err(|error| error.to_string())?;
-        let new_volume = local_path::create_volume_request(claim, &class, &self.deps.node, &path);
-        self.deps.submit(new_volume).await.map(drop)
+        let request = local_path::create_volume_request(claim, &class, &self.deps.node, &path);
+        self.deps.submit(request).await.map(drop)
     }
 
     fn write_event(&self, claim: &ObjectMeta, level: Level, reason: &str, message: &str) {
@@ -421,11 +425,11 @@ fn object_name(view: &View, claim: &ObjectMeta, move_id: u64) -> Result<String, 
 
 /// The claim that a volume belongs to.
 fn claim_of(volume: &PersistentVolume) -> Option<ObjectMeta> {
-    let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
     Some(ObjectMeta {
-        namespace: owner.namespace.clone(),
-        name: owner.name.clone(),
-        uid: owner.uid.clone(),
+        namespace: claim_ref.namespace.clone(),
+        name: claim_ref.name.clone(),
+        uid: claim_ref.uid.clone(),
         ..ObjectMeta::default()
     })
 }

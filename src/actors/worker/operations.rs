@@ -15,10 +15,11 @@ use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a pull, long enough for large images over slow connections.
 const PULL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The maximum total size of a pod's pull secrets, in bytes. Each pull copies and parses them on the node's thread. A
-/// login at a cloud's registry has a few KB.
+/// The maximum total size of a pod's pull secrets, in bytes. Each pull copies and parses them on the node's main
+/// thread. The credentials for a cloud's registry need only a few KB.
 const PULL_SECRETS_BYTES_MAX: usize = 128 << 10;
-/// Time limit of a postStart hook. Kubernetes has no limit: the container is not ready until the hook has finished.
+/// Time limit of a postStart hook. It is very long because Kubernetes has no limit: there, the container is not ready
+/// until the hook has finished.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The minimum grace period that is left after a preStop hook (the kubelet's `minimumGracePeriodInSeconds`).
 const GRACE_MIN: Duration = Duration::from_secs(2);
@@ -29,7 +30,8 @@ const STOP_SLACK: Duration = Duration::from_secs(30);
 /// queue.
 pub(super) fn is_slow(operation: &Operation) -> bool {
     match operation {
-        // A kill is quick, and must not wait behind other stops: a unique pod must end when its lease expires.
+        // A stop without a grace period (a kill) is quick. It must not wait behind other stops, because a unique pod
+        // must end as soon as its lease expires.
         Operation::StopContainer { grace, .. } => !grace.is_zero(),
         Operation::EnsureImage { .. } | Operation::RunHook { .. } => true,
         _ => false,
@@ -54,22 +56,22 @@ pub(super) async fn perform_with_timeout(
         tokio::time::timeout(time_limit, perform(&*runtime, &*prober, &*cloud, operation)).await;
     result.unwrap_or_else(|_| {
         let seconds = time_limit.as_secs();
-        failed(
+        failed_outcome(
             Failure::Other,
             &format!("{name} was not done in {seconds} s"),
         )
     })
 }
 
-fn failed(failure: Failure, message: &dyn std::fmt::Display) -> Outcome {
+fn failed_outcome(failure: Failure, message: &dyn std::fmt::Display) -> Outcome {
     let message = message.to_string();
     Outcome::Failed { failure, message }
 }
 
-fn outcome<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {
+fn outcome_of<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {
     match result {
         Ok(()) => Outcome::Done,
-        Err(error) => failed(Failure::Other, &error),
+        Err(error) => failed_outcome(Failure::Other, &error),
     }
 }
 
@@ -81,16 +83,16 @@ async fn perform(
 ) -> Outcome {
     match operation {
         Operation::WriteVolumes { pod, volumes } => {
-            outcome(runtime.write_volumes(&pod, &volumes).await)
+            outcome_of(runtime.write_volumes(&pod, &volumes).await)
         }
         Operation::StartSandbox(spec) => match runtime.start_sandbox(&spec).await {
             Ok(sandbox) => Outcome::SandboxStarted {
                 id: sandbox.id,
                 ips: sandbox.ips,
             },
-            Err(error) => failed(Failure::Other, &error),
+            Err(error) => failed_outcome(Failure::Other, &error),
         },
-        Operation::RemoveSandbox { id } => outcome(runtime.remove_sandbox(&id).await),
+        Operation::RemoveSandbox { id } => outcome_of(runtime.remove_sandbox(&id).await),
         Operation::EnsureImage {
             image,
             policy,
@@ -102,28 +104,28 @@ async fn perform(
                 id: container.id,
                 started_at: container.started_at,
             },
-            Err(error) => failed(failure_of_start(&error), &error),
+            Err(error) => failed_outcome(failure_of_start(&error), &error),
         },
         Operation::StopContainer { id, grace, hook } => {
             let grace = match hook {
                 Some(hook) => run_pre_stop(runtime, prober, &id, &hook, grace).await,
                 None => grace,
             };
-            outcome(runtime.stop_container(&id, grace).await)
+            outcome_of(runtime.stop_container(&id, grace).await)
         }
         Operation::ResizeContainer { id, limits } => {
-            outcome(runtime.resize_container(&id, limits).await)
+            outcome_of(runtime.resize_container(&id, limits).await)
         }
         Operation::RunHook { id, check: hook } => {
             match check(runtime, prober, &id, &hook, HOOK_TIMEOUT).await {
                 Verdict::Succeeded | Verdict::Warned(_) => Outcome::Done,
                 Verdict::Failed(reason) | Verdict::Errored(reason) => {
-                    failed(Failure::Other, &reason)
+                    failed_outcome(Failure::Other, &reason)
                 }
             }
         }
-        Operation::RemoveContainer { id } => outcome(runtime.remove_container(&id).await),
-        Operation::RemovePod { uid } => outcome(runtime.remove_pod(&uid).await),
+        Operation::RemoveContainer { id } => outcome_of(runtime.remove_container(&id).await),
+        Operation::RemovePod { uid } => outcome_of(runtime.remove_pod(&uid).await),
     }
 }
 
@@ -166,44 +168,45 @@ async fn ensure_image(
         match runtime.find_image(image).await {
             Ok(Some(image_id)) => return Outcome::ImageReady { image_id },
             Ok(None) => {}
-            Err(ListError::Unavailable(reason)) => return failed(Failure::Pull, &reason),
+            Err(ListError::Unavailable(reason)) => return failed_outcome(Failure::Pull, &reason),
         }
     }
     if policy == PullPolicy::Never {
         let message = format!("Container image {image:?} is not present with pull policy of Never");
-        return failed(Failure::NeverPull, &message);
+        return failed_outcome(Failure::NeverPull, &message);
     }
     let Some(mut secrets) = pull_secret_contents(secrets) else {
         let message = format!(
             "imagePullSecrets: all Secrets together may have at most {PULL_SECRETS_BYTES_MAX} bytes"
         );
-        return failed(Failure::Pull, &message);
+        return failed_outcome(Failure::Pull, &message);
     };
-    let mut hint = String::new();
+    let mut login_error = String::new();
     match registries::pull_secret(cloud, image, &secrets).await {
         Ok(secret) => secrets.extend(secret),
         // Try the pull anyway, because the image may be public.
-        Err(error) => hint = format!("; and this machine's identity gave no login: {error}"),
+        Err(error) => login_error = format!("; and this machine's identity gave no login: {error}"),
     }
     match runtime.pull_image(image, &secrets).await {
         Ok(image_id) => Outcome::ImageReady { image_id },
-        Err(error @ PullError::Name(_)) => failed(Failure::ImageName, &error),
+        Err(error @ PullError::Name(_)) => failed_outcome(Failure::ImageName, &error),
         Err(error @ (PullError::NotFound(_) | PullError::Unavailable(_))) => {
-            failed(Failure::Pull, &format!("{error}{hint}"))
+            failed_outcome(Failure::Pull, &format!("{error}{login_error}"))
         }
     }
 }
 
-/// Copies the logins out of a pod's pull secrets. Returns `None` if they exceed [`PULL_SECRETS_BYTES_MAX`].
+/// Copies the registry credentials out of a pod's pull secrets. Returns `None` if they exceed
+/// [`PULL_SECRETS_BYTES_MAX`].
 fn pull_secret_contents(secrets: &[Arc<Data>]) -> Option<Vec<Vec<u8>>> {
     // Each of the two types of pull secret has one of these keys. Secrets of other types have neither key.
-    let pairs = secrets.iter().filter_map(|secret| {
+    let entries = secrets.iter().filter_map(|secret| {
         secret
             .get(".dockerconfigjson")
             .or_else(|| secret.get(".dockercfg"))
     });
-    let bytes: usize = pairs.clone().map(|pair| pair.value.len()).sum();
-    (bytes <= PULL_SECRETS_BYTES_MAX).then(|| pairs.map(|pair| pair.value.to_vec()).collect())
+    let bytes: usize = entries.clone().map(|entry| entry.value.len()).sum();
+    (bytes <= PULL_SECRETS_BYTES_MAX).then(|| entries.map(|entry| entry.value.to_vec()).collect())
 }
 
 #[cfg(test)]

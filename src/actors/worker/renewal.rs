@@ -10,19 +10,22 @@ use kagero_trust::{PodKey, key_pem};
 
 use crate::env::entropy::Entropy;
 use crate::env::pod_key::pod_key;
-use crate::resource::pod_certificate::{Part, Source, Verdict, leaf};
+use crate::resource::pod_certificate::{Part, Source, Verdict, leaf_certificate};
 
-/// The longest pause between two polls for one request. The pause grows by a second with each poll.
+/// While a request is unanswered, the node polls the leader. This is the longest pause between two polls. The pause
+/// grows by a second with each poll.
 const POLL_DELAY_SECONDS_MAX: i64 = 10;
-/// The minimum time before a new certificate is renewed. It applies if a signer or a wrong clock gives an earlier time.
+/// The minimum time before a new certificate is renewed, even if the signer asks for an earlier renewal or the clock is
+/// wrong.
 const RENEWAL_DELAY_SECONDS_MIN: i64 = 60;
 
-/// The state of one source of one pod. Times are seconds since the machine's boot, so clock changes have no effect.
+/// The state of one `podCertificate` source of one pod. Times are seconds since the machine's boot, so clock changes
+/// have no effect.
 ///
 /// Invariants: the pod's key and chain match, and are replaced together. At most one call is in flight.
 pub struct Renewal {
     source: Source,
-    /// The key and the chain that the pod has, in PEM.
+    /// The pod's current private key and certificate chain, both in PEM.
     issued: Option<(String, String)>,
     /// The new key for which a certificate has been requested.
     pending_key: Option<PodKey>,
@@ -62,9 +65,10 @@ impl Renewal {
         if self.pending_key.is_none() {
             self.pending_key = pod_key(&self.source.key_type, entropy);
         }
-        let stub = self.pending_key.as_ref().map(|key| key.stub.clone());
-        self.due = stub.is_none().then_some(now + POLL_DELAY_SECONDS_MAX);
-        stub
+        let request = self.pending_key.as_ref().map(|key| key.stub.clone());
+        // If no key could be created, try again later.
+        self.due = request.is_none().then_some(now + POLL_DELAY_SECONDS_MAX);
+        request
     }
 
     /// Handles the leader's response. `verdict` is `None` if the call failed. Returns whether [`Self::data`] or
@@ -78,7 +82,7 @@ impl Renewal {
         };
         let refusal = match verdict {
             Some(Verdict::Issued { chain, refresh_at })
-                if leaf(&chain).is_some_and(|leaf| key.is_in(&leaf)) =>
+                if leaf_certificate(&chain).is_some_and(|leaf| key.is_in_certificate(&leaf)) =>
             {
                 self.issued = Some((key_pem(&key.key), chain));
                 (self.pending_key, self.refusal, self.poll_delay_seconds) = (None, None, 0);
@@ -91,7 +95,7 @@ impl Renewal {
             Some(Verdict::Issued { .. }) => {
                 Some("the first certificate of its chain is not for the pod's key".to_owned())
             }
-            Some(Verdict::Refused(why)) => Some(why),
+            Some(Verdict::Refused(reason)) => Some(reason),
             Some(Verdict::Pending) => None,
             None => self.refusal.clone(),
         };
@@ -102,18 +106,19 @@ impl Renewal {
         has_changed
     }
 
-    /// Why the pod's certificate is not renewed. `None` before the first certificate: the pod's status then shows the
-    /// reason.
+    /// Why the pod's certificate is not renewed. Returns `None` if the pod has no certificate yet, because the pod's
+    /// status then shows the reason.
     pub fn refusal(&self) -> Option<&str> {
         self.issued.as_ref().and(self.refusal.as_deref())
     }
 
-    /// The data from which the pod's files are rendered.
+    /// The data from which the pod's files are rendered: the private key and the chain, or the reason why there is no
+    /// certificate yet.
     pub fn data(&self) -> Vec<(String, ByteString)> {
         let pair = |part, text: &str| (self.source.key(part), ByteString(text.into()));
         match (&self.issued, &self.refusal) {
             (Some((key, chain)), _) => vec![pair(Part::Key, key), pair(Part::Chain, chain)],
-            (None, Some(why)) => vec![pair(Part::Refusal, why)],
+            (None, Some(reason)) => vec![pair(Part::Refusal, reason)],
             (None, None) => Vec::new(),
         }
     }
@@ -139,8 +144,8 @@ mod tests {
     }
 
     /// Uses the PKCS #10 request as a fake certificate. This works because the request also contains the public key.
-    fn issued(stub: &[u8], refresh_at: i64) -> Verdict {
-        let chain = certificate_pem(stub);
+    fn issued(request: &[u8], refresh_at: i64) -> Verdict {
+        let chain = certificate_pem(request);
         Verdict::Issued { chain, refresh_at }
     }
 

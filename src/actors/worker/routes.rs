@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use kagero_pod_network::{IpFamily, Range, Way};
+use kagero_pod_network::{IpFamily, Range, Transport};
 use serde::Deserialize;
 
 use crate::actors::protocol::wire::Contact;
 use crate::actors::replica::{Objects, Replica};
 use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
-use crate::env::data_plane::{DataPlane, Machines};
+use crate::env::data_plane::{DataPlane, MachineRoutes};
 
 /// The fields of a Node that routing needs.
 #[derive(Clone, Debug, Deserialize)]
@@ -41,6 +41,7 @@ struct Metadata {
 #[serde(from = "Annotations")]
 struct Registration {
     info: PodNetworkInfo,
+    /// Whether the node joined with a token, and is therefore a worker.
     has_token: bool,
 }
 
@@ -104,9 +105,11 @@ impl RoutedNode {
     /// The address at which `other` reaches this node. Both nodes choose the same IP family. If their first addresses
     /// are in the same family, they use that family. Otherwise they use any family in which both nodes have an address.
     fn address_for(&self, other: &Self) -> Option<IpAddr> {
-        let first = |node: &Self| node.addresses().next().map(IpFamily::of);
-        let agreed = first(self).filter(|own| Some(*own) == first(other));
-        let mut families = agreed.into_iter().chain([IpFamily::V4, IpFamily::V6]);
+        let first_family = |node: &Self| node.addresses().next().map(IpFamily::of);
+        let shared_family = first_family(self).filter(|own| Some(*own) == first_family(other));
+        let mut families = shared_family
+            .into_iter()
+            .chain([IpFamily::V4, IpFamily::V6]);
         families.find_map(|family| self.address_in(family, other))
     }
 
@@ -117,18 +120,18 @@ impl RoutedNode {
     }
 }
 
-/// Keeps the routes up to date until the node stops. `node_name` names this node.
+/// Keeps the routes up to date until the node stops. `node_name` is the name of this node.
 pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc<dyn DataPlane>) {
     let mut nodes = Objects::<RoutedNode>::new("nodes");
     let mode = data_plane.info().mode;
-    let (mut applied, mut has_warned) = (None, false);
-    while let Some(news) = replica.next().await {
-        if nodes.update_yielding(&news).await.is_empty() {
+    let (mut applied_routes, mut has_warned) = (None, false);
+    while let Some(state_update) = replica.next().await {
+        if nodes.update_yielding(&state_update).await.is_empty() {
             continue;
         }
         let routed_nodes: BTreeMap<_, _> = nodes
             .iter()
-            .map(|(key, routed)| (key.name.as_str(), &**routed))
+            .map(|(key, node)| (key.name.as_str(), &**node))
             .collect();
         let Some(this_node) = routed_nodes.get(node_name.as_str()) else {
             continue;
@@ -144,39 +147,39 @@ pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc
             }
             continue;
         }
-        let machines = other_machines(this_node, mode, routed_nodes.values().copied());
-        if applied.as_ref() != Some(&machines) {
-            data_plane.set_routes(machines.clone()).await;
-            applied = Some(machines);
+        let routes = routes_to_other_machines(this_node, mode, routed_nodes.values().copied());
+        if applied_routes.as_ref() != Some(&routes) {
+            data_plane.set_routes(routes.clone()).await;
+            applied_routes = Some(routes);
         }
     }
 }
 
 /// Returns the routes to the pod ranges of all other machines. `mode` comes from this node's command line, because
 /// the Node object may still contain the mode of an earlier process.
-fn other_machines<'a>(
+fn routes_to_other_machines<'a>(
     this_node: &RoutedNode,
     mode: PodNetworkMode,
     routed_nodes: impl Iterator<Item = &'a RoutedNode>,
-) -> Machines {
-    // A WireGuard key belongs to the first machine in this order: members before workers, then older nodes first.
-    // So a worker cannot register another machine's key to receive that machine's packets.
+) -> MachineRoutes {
+    // If several machines register the same WireGuard key, only the first machine gets it. Members come before workers,
+    // and older nodes before newer ones. So a worker cannot register another machine's key to receive that machine's
+    // packets.
     let mut routed_nodes: Vec<_> = routed_nodes.collect();
-    routed_nodes.sort_by_key(|routed| {
+    routed_nodes.sort_by_key(|node| {
         (
-            routed.metadata.annotations.has_token,
-            &routed.metadata.creation_timestamp,
+            node.metadata.annotations.has_token,
+            &node.metadata.creation_timestamp,
         )
     });
-    let (mut machines, mut key_owners) = (Machines::new(), BTreeMap::new());
-    for routed in routed_nodes {
-        let Some((address, own_address)) = routed
-            .address_for(this_node)
-            .zip(this_node.address_for(routed))
+    let (mut routes, mut key_owners) = (MachineRoutes::new(), BTreeMap::new());
+    for node in routed_nodes {
+        let Some((address, own_address)) =
+            node.address_for(this_node).zip(this_node.address_for(node))
         else {
             continue;
         };
-        let info = &routed.metadata.annotations.info;
+        let info = &node.metadata.annotations.info;
         let key = info
             .key()
             .filter(|key| *key_owners.entry(*key).or_insert(address) == address);
@@ -186,18 +189,18 @@ fn other_machines<'a>(
         {
             continue;
         }
-        let way = transport([(mode, own_address), (info.mode, address)], key);
-        for range in routed.ranges() {
-            let peer = match (way, routed.address_in(range.family(), this_node)) {
-                (Way::Direct, Some(address)) => (address, way),
+        let route_kind = transport([(mode, own_address), (info.mode, address)], key);
+        for range in node.ranges() {
+            let route = match (route_kind, node.address_in(range.family(), this_node)) {
+                (Transport::Direct, Some(address)) => (address, route_kind),
                 // A direct route needs a next hop in the same address family.
-                (Way::Direct, None) => (address, Way::Overlay),
-                _ => (address, way),
+                (Transport::Direct, None) => (address, Transport::Overlay),
+                _ => (address, route_kind),
             };
-            machines.insert(range, peer);
+            routes.insert(range, route);
         }
     }
-    machines
+    routes
 }
 
 #[cfg(test)]
@@ -224,28 +227,29 @@ mod tests {
         ];
         let expected = (
             "10.42.2.0/24".parse().unwrap(),
-            ([192, 0, 2, 2].into(), Way::Overlay),
+            ([192, 0, 2, 2].into(), Transport::Overlay),
         );
         assert_eq!(
-            other_machines(&routed_nodes[0], PodNetworkMode::Auto, routed_nodes.iter()),
-            Machines::from([expected])
+            routes_to_other_machines(&routed_nodes[0], PodNetworkMode::Auto, routed_nodes.iter()),
+            MachineRoutes::from([expected])
         );
-        let reached = |from| {
-            let machines = other_machines(from, PodNetworkMode::Auto, routed_nodes.iter());
-            machines
+        let next_hops = |from| {
+            let routes = routes_to_other_machines(from, PodNetworkMode::Auto, routed_nodes.iter());
+            routes
                 .values()
-                .map(|peer| peer.0.to_string())
+                .map(|route| route.0.to_string())
                 .collect::<Vec<_>>()
         };
         assert_eq!(
-            reached(&routed_nodes[2]),
+            next_hops(&routed_nodes[2]),
             ["192.0.2.1", "192.0.2.1", "fd00::3"]
         );
-        assert_eq!(reached(&routed_nodes[3]), ["fd00::2"]);
+        assert_eq!(next_hops(&routed_nodes[3]), ["fd00::2"]);
     }
 
-    /// A registered node. For example, node 2 has the pod ranges 10.42.2.0/24 and fd42:2::/64.
-    fn registered(number: u16, mode: &str, key: u8, token: Option<&str>) -> RoutedNode {
+    /// A registered node whose WireGuard key consists of the byte `key`. For example, node 2 has the pod ranges
+    /// 10.42.2.0/24 and fd42:2::/64.
+    fn registered_node(number: u16, mode: &str, key: u8, token: Option<&str>) -> RoutedNode {
         let contact = Contact {
             pod_network: PodNetworkInfo::new(mode.parse().unwrap(), Some([key; 32])),
             token: token.map(str::to_owned),
@@ -260,31 +264,34 @@ mod tests {
         serde_json::from_value(node).unwrap()
     }
 
-    fn route_kinds(nodes: &[RoutedNode]) -> Vec<Way> {
-        other_machines(
+    fn route_kinds(nodes: &[RoutedNode]) -> Vec<Transport> {
+        routes_to_other_machines(
             &nodes[0],
             nodes[0].metadata.annotations.info.mode,
             nodes.iter(),
         )
         .values()
-        .map(|(_, way)| *way)
+        .map(|(_, route_kind)| *route_kind)
         .collect()
     }
 
     #[test]
     fn a_worker_cannot_take_the_wireguard_key_of_a_member() {
         let nodes = [
-            registered(1, "wireguard", 1, None),
-            registered(2, "overlay", 3, Some("spot")),
-            registered(3, "wireguard", 3, None),
+            registered_node(1, "wireguard", 1, None),
+            registered_node(2, "overlay", 3, Some("spot")),
+            registered_node(3, "wireguard", 3, None),
         ];
-        let both = [Way::WireGuard(None), Way::WireGuard(Some([3; 32]))];
-        assert_eq!(route_kinds(&nodes), [both, both].concat());
+        let per_family = [
+            Transport::WireGuard(None),
+            Transport::WireGuard(Some([3; 32])),
+        ];
+        assert_eq!(route_kinds(&nodes), [per_family, per_family].concat());
     }
 
     #[test]
     fn ipv6_pods_on_ipv4_machines_use_the_overlay() {
-        let nodes = [1, 2].map(|number| registered(number, "direct", 0, None));
-        assert_eq!(route_kinds(&nodes), [Way::Direct, Way::Overlay]);
+        let nodes = [1, 2].map(|number| registered_node(number, "direct", 0, None));
+        assert_eq!(route_kinds(&nodes), [Transport::Direct, Transport::Overlay]);
     }
 }

@@ -1,7 +1,7 @@
 //! [`LeaderSession`] is the node's side of the session with the leader. It accepts only the newest leader. It passes
 //! assignments (the pods to run) to the node agent, and passes the agent's reports to the leader.
 //!
-//! A leader of a new epoch also receives the "held" pods: the remaining pods that leaders of earlier epochs assigned.
+//! A leader of a new epoch also receives the "held" pods: pods that an earlier epoch assigned and this node still has.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::agent::NodeAgent;
 pub use super::current_leader::{CurrentLeader, GetCurrentLeader};
 use crate::actors::leader::session::POLL_MS;
-use crate::actors::membership::joiner::{Adopt, FoundByLeader, Joiner, SessionChanged};
+use crate::actors::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
 use crate::actors::protocol::lease::LEASE;
 use crate::actors::protocol::node_messages::{
     AssignPods, DescribeNode, HeldPod, LeasePods, PodReport, PodReports, WireAssignment, WireMap,
@@ -43,7 +43,7 @@ pub struct SessionOpened {
     /// The IP range of this node's pods.
     pub pod_range: Option<String>,
     /// Sends the node's messages to the leader. Closed when the connection ends.
-    pub answers: mpsc::Sender<ToLeader>,
+    pub outbox: mpsc::Sender<ToLeader>,
 }
 
 /// The maximum number of messages queued for the leader. If the leader stops reading, the session is closed.
@@ -57,7 +57,7 @@ const PODS_MAX: usize = 10_000;
 
 /// The maximum size of one assignment, in bytes. It equals the largest default quota for the cluster's state, because
 /// the pods of one node may read the whole state.
-const ASSIGNED_BYTES_MAX: usize = 2 << 30;
+const ASSIGNMENT_BYTES_MAX: usize = 2 << 30;
 
 /// A frame of held pods is sent once it has this many bytes. Even if the last pod is as large as possible, the frame
 /// stays below its size limit.
@@ -84,26 +84,26 @@ pub struct SessionEnded {
 /// A leader polls its nodes regularly. A leader that has sent nothing for this long may have lost its leadership.
 const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);
 
-/// The machine will be terminated at this time; `None` withdraws the announcement.
+/// The machine will be terminated at this time; `None` withdraws the notice.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
-pub struct Announced(pub Option<Instant>);
+pub struct TerminationNotice(pub Option<Instant>);
 
 /// How many unacknowledged node descriptions are remembered. Acknowledging an older description grants no lease.
 const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// The parts of the next assignment that have arrived.
 #[derive(Default)]
-struct Parts {
+struct AssignmentParts {
     maps: Vec<WireMap>,
     upsert: Vec<WireAssignment>,
     bytes: usize,
 }
 
-impl Parts {
+impl AssignmentParts {
     /// Whether the parts are larger than any assignment from a correct leader.
     fn exceed_limits(&self) -> bool {
-        self.upsert.len() > PODS_MAX || self.bytes > ASSIGNED_BYTES_MAX
+        self.upsert.len() > PODS_MAX || self.bytes > ASSIGNMENT_BYTES_MAX
     }
 }
 
@@ -119,15 +119,16 @@ struct CurrentSession {
     /// When the leader's last message arrived.
     last_received: Instant,
     /// Sends messages to the leader. Dropping this sender ends the connection.
-    answers: mpsc::Sender<ToLeader>,
-    parts: Parts,
+    outbox: mpsc::Sender<ToLeader>,
+    parts: AssignmentParts,
     /// The held pods and the termination notice were sent, so the next description opens the session.
-    greeted: bool,
-    opened: bool,
+    is_greeted: bool,
+    /// `ToLeader::Opened` was sent.
+    is_opened: bool,
     /// The leader has sent its full set of pods, so the leader is ready for reports about them.
-    assigned: bool,
-    /// The number of each description that was sent, with the time since boot just before it was sent.
-    sent: VecDeque<(u64, Duration)>,
+    has_full_set: bool,
+    /// The descriptions that the leader has not acknowledged: each one's number, and when it was sent (since boot).
+    unacked: VecDeque<(u64, Duration)>,
 }
 
 /// The actor. Invariants: the (epoch, term) of the current session never decreases, and the cluster never changes.
@@ -139,27 +140,27 @@ pub struct LeaderSession {
     agent: Addr<NodeAgent>,
     joiner: Addr<Joiner>,
     current: Option<CurrentSession>,
-    cluster: Option<u64>,
-    highest_term: (u64, Term),
+    cluster_id: Option<u64>,
+    highest_epoch_term: (u64, Term),
     next_session_id: SessionId,
     /// The session for which the agent is describing the node.
-    describing: Option<SessionId>,
+    describing_for: Option<SessionId>,
     /// The number of the last description.
     description_count: u64,
     /// The agent is decoding an assignment, which may take many seconds. Polls are answered meanwhile.
-    assigning: bool,
+    is_decoding: bool,
     /// Messages from leaders that wait until the agent has decoded the assignment.
-    waiting: VecDeque<ReceivedFromLeader>,
+    queued_messages: VecDeque<ReceivedFromLeader>,
     /// Reports that wait until the agent has decoded the assignment, by pod UID.
-    waiting_reports: BTreeMap<String, PodReport>,
+    queued_reports: BTreeMap<String, PodReport>,
     /// The pods that this node must run, by UID, as they were last assigned.
     wanted_pods: BTreeMap<String, WireAssignment>,
     /// The epoch of the leader that assigned `wanted_pods`.
     assigned_epoch: u64,
     /// The newest report about each wanted pod. A new leader receives all these reports.
     reports: BTreeMap<String, PodReport>,
-    /// The last announcement about the machine's termination, if there was any. Every leader receives it.
-    announced: Option<Announced>,
+    /// The last notice about the machine's termination, if there was any. Every leader receives it.
+    notice: Option<TerminationNotice>,
 }
 
 impl LeaderSession {
@@ -176,18 +177,18 @@ impl LeaderSession {
             agent,
             joiner,
             current: None,
-            cluster: None,
-            highest_term: (0, 0),
+            cluster_id: None,
+            highest_epoch_term: (0, 0),
             next_session_id: 0,
-            describing: None,
+            describing_for: None,
             description_count: 0,
-            assigning: false,
-            waiting: VecDeque::new(),
-            waiting_reports: BTreeMap::new(),
+            is_decoding: false,
+            queued_messages: VecDeque::new(),
+            queued_reports: BTreeMap::new(),
             wanted_pods: BTreeMap::new(),
             assigned_epoch: 0,
             reports: BTreeMap::new(),
-            announced: None,
+            notice: None,
         }
     }
 
@@ -209,7 +210,7 @@ impl LeaderSession {
     /// The next session sends all information again.
     fn send(&mut self, message: ToLeader) {
         let Some(current) = &self.current else { return };
-        if let Err(error) = current.answers.try_send(message) {
+        if let Err(error) = current.outbox.try_send(message) {
             self.close_session(&error);
         }
     }
@@ -234,30 +235,30 @@ impl LeaderSession {
         let Some(current) = current.filter(|current| current.id == session_id) else {
             return;
         };
-        let is_first = assign.full && !current.assigned;
-        current.assigned |= assign.full;
+        let is_first = assign.full && !current.has_full_set;
+        current.has_full_set |= assign.full;
         if is_first {
             let reports = self.reports.values().cloned().collect();
             self.send_reports(reports);
         }
     }
 
-    /// Handles the leader's acknowledgement of a description. The lease is ignored until this node has received the
-    /// leader's full set of pods.
+    /// Handles the leader's acknowledgement of a description. The acknowledgement grants a lease for unique pods, but
+    /// only after this node has received the leader's full set of pods.
     fn on_lease(&mut self, number: u64, start: bool) {
-        let Some(current) = self.current.as_mut().filter(|current| current.assigned) else {
+        let Some(current) = self.current.as_mut().filter(|current| current.has_full_set) else {
             return;
         };
-        while let Some((sent, at)) = current.sent.pop_front() {
-            if sent == number {
+        while let Some((sent_number, sent_at)) = current.unacked.pop_front() {
+            if sent_number == number {
                 self.agent.do_send(LeasePods {
                     epoch: current.cluster.epoch,
                     term: current.term,
-                    until: at + LEASE,
+                    until: sent_at + LEASE,
                     start,
                 });
-            } else if sent > number {
-                current.sent.push_front((sent, at));
+            } else if sent_number > number {
+                current.unacked.push_front((sent_number, sent_at));
                 return;
             }
         }
@@ -313,12 +314,12 @@ impl LeaderSession {
     }
 
     /// Sends the time at which the machine will be terminated.
-    fn send_announced(&mut self) {
-        let Some(Announced(deadline)) = self.announced else {
+    fn send_termination_notice(&mut self) {
+        let Some(TerminationNotice(deadline)) = self.notice else {
             return;
         };
-        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let millis = left.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        let time_left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let millis = time_left.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         self.send(ToLeader::Evicting(millis));
     }
 
@@ -326,9 +327,9 @@ impl LeaderSession {
     fn refusal(&self, cluster: ClusterId, term: Term, to: PeerId) -> Option<&'static str> {
         if to != self.id {
             Some("another incarnation runs here")
-        } else if self.cluster.is_some_and(|own| own != cluster.id) {
+        } else if self.cluster_id.is_some_and(|own| own != cluster.id) {
             Some("this node belongs to another cluster")
-        } else if (cluster.epoch, term) < self.highest_term {
+        } else if (cluster.epoch, term) < self.highest_epoch_term {
             Some("a newer leader is known")
         } else {
             None
@@ -337,14 +338,14 @@ impl LeaderSession {
 
     /// Sends the information that a leader needs before it assigns pods, and then opens the session.
     fn greet(&mut self, ctx: &mut Context<Self>) {
-        let Some(current) = self.current.as_mut().filter(|current| !current.greeted) else {
+        let Some(current) = self.current.as_mut().filter(|current| !current.is_greeted) else {
             return;
         };
-        current.greeted = true;
+        current.is_greeted = true;
         if current.cluster.epoch > self.assigned_epoch {
             self.send_held();
         }
-        self.send_announced();
+        self.send_termination_notice();
         self.send_description(ctx);
     }
 
@@ -356,32 +357,32 @@ impl LeaderSession {
         };
         let session_id = current.id;
         let pod_range = current.pod_range.clone();
-        if self.describing == Some(session_id) {
+        if self.describing_for == Some(session_id) {
             return;
         }
-        self.describing = Some(session_id);
+        self.describing_for = Some(session_id);
         let request = self
             .agent
             .send(DescribeNode { pod_range })
             .into_actor(self)
-            .map(move |described, this, _| {
-                if this.describing == Some(session_id) {
-                    this.describing = None;
+            .map(move |result, this, _| {
+                if this.describing_for == Some(session_id) {
+                    this.describing_for = None;
                 }
                 let now = this.clock.since_boot();
                 let current = this
                     .current
                     .as_mut()
                     .filter(|current| current.id == session_id);
-                if let (Ok(mut description), Some(current)) = (described, current) {
+                if let (Ok(mut description), Some(current)) = (result, current) {
                     this.description_count += 1;
                     description.number = this.description_count;
-                    current.sent.push_back((this.description_count, now));
-                    if current.sent.len() > UNACKNOWLEDGED_MAX {
-                        current.sent.pop_front();
+                    current.unacked.push_back((this.description_count, now));
+                    if current.unacked.len() > UNACKNOWLEDGED_MAX {
+                        current.unacked.pop_front();
                     }
-                    let is_opening = current.greeted && !current.opened;
-                    current.opened |= is_opening;
+                    let is_opening = current.is_greeted && !current.is_opened;
+                    current.is_opened |= is_opening;
                     this.send(if is_opening {
                         ToLeader::Opened(description)
                     } else {
@@ -408,18 +409,18 @@ impl Handler<SessionOpened> for LeaderSession {
             to,
             leader,
             pod_range,
-            answers,
+            outbox,
         } = opened;
         if let Some(reason) = self.refusal(cluster, term, to) {
             if to != self.id {
                 self.joiner.do_send(FoundByLeader { leader });
             }
-            // If this cannot be sent either, the leader notices the silence.
-            let _ = answers.try_send(ToLeader::Refused(reason.to_owned()));
+            // If the refusal cannot be sent, the leader's wait for an answer times out.
+            let _ = outbox.try_send(ToLeader::Refused(reason.to_owned()));
             return self.next_session_id;
         }
-        self.cluster = Some(cluster.id);
-        self.highest_term = (cluster.epoch, term);
+        self.cluster_id = Some(cluster.id);
+        self.highest_epoch_term = (cluster.epoch, term);
         self.current = Some(CurrentSession {
             id: self.next_session_id,
             cluster,
@@ -427,18 +428,18 @@ impl Handler<SessionOpened> for LeaderSession {
             leader: leader.clone(),
             pod_range: pod_range.clone(),
             last_received: Instant::now(),
-            answers,
-            parts: Parts::default(),
-            greeted: false,
-            opened: false,
-            assigned: false,
-            sent: VecDeque::new(),
+            outbox,
+            parts: AssignmentParts::default(),
+            is_greeted: false,
+            is_opened: false,
+            has_full_set: false,
+            unacked: VecDeque::new(),
         });
         // If this node is still in an earlier epoch, it must move to the leader's epoch.
-        self.joiner.do_send(Adopt(cluster));
+        self.joiner.do_send(EnterEpoch(cluster));
         self.joiner.do_send(SessionChanged(Some(leader.clone())));
         let session_id = self.next_session_id;
-        if self.assigning {
+        if self.is_decoding {
             // The held pods are only known once the agent has accepted the earlier leader's assignment.
             let message = ToNode::Open {
                 cluster,
@@ -478,14 +479,14 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
         };
         if current.last_received.elapsed() >= LEADER_SILENCE_TIMEOUT {
             // While this node had no leader, it may have promised a later epoch in a recovery. The joiner checks that.
-            self.joiner.do_send(Adopt(current.cluster));
+            self.joiner.do_send(EnterEpoch(current.cluster));
         }
         current.last_received = Instant::now();
         match message {
             // Answer polls even during decoding. Otherwise the leader would close the session, and would send the same
             // large assignment again in the next session.
             ToNode::Poll => self.send_description(ctx),
-            message if self.assigning => {
+            message if self.is_decoding => {
                 self.queue_message(ReceivedFromLeader {
                     session_id,
                     message,
@@ -526,7 +527,7 @@ impl LeaderSession {
                 upsert: last,
                 remove,
             } => {
-                let Parts {
+                let AssignmentParts {
                     maps, mut upsert, ..
                 } = std::mem::take(&mut current.parts);
                 upsert.extend(last);
@@ -569,12 +570,12 @@ impl Handler<SessionEnded> for LeaderSession {
     }
 }
 
-impl Handler<Announced> for LeaderSession {
+impl Handler<TerminationNotice> for LeaderSession {
     type Result = ();
 
-    fn handle(&mut self, announced: Announced, _: &mut Self::Context) {
-        self.announced = Some(announced);
-        self.send_announced();
+    fn handle(&mut self, notice: TerminationNotice, _: &mut Self::Context) {
+        self.notice = Some(notice);
+        self.send_termination_notice();
     }
 }
 
@@ -582,9 +583,9 @@ impl Handler<PodReports> for LeaderSession {
     type Result = ();
 
     fn handle(&mut self, PodReports(reports): PodReports, _: &mut Self::Context) {
-        if self.assigning {
+        if self.is_decoding {
             let reports = reports.into_iter();
-            self.waiting_reports
+            self.queued_reports
                 .extend(reports.map(|report| (report.uid.clone(), report)));
         } else {
             self.on_reports(reports);

@@ -10,58 +10,60 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use super::session::Announced;
+use super::session::TerminationNotice;
 use super::session::assigning::IsDrained;
-use crate::actors::membership::leadership_transfer::{Leave, Leaving};
+use crate::actors::membership::leadership_transfer::{Leaving, SetLeaving};
 use crate::actors::periodic::every;
 use crate::env::cloud::{Cloud, CloudError, Notice};
 
-/// How often the cloud is polled. Azure, AWS and GCP answer from the local machine, and expect frequent polls.
+/// How often the cloud is polled. On Azure, AWS and GCP, a local metadata service answers, and it expects frequent
+/// polls.
 const POLL_INTERVAL_MS: u64 = 1_000;
 /// A deadline that moved by less than this counts as unchanged. The cloud reports the remaining time, so the computed
 /// deadline varies with the latency of each response.
 const DEADLINE_TOLERANCE_MS: u64 = 2_000;
 
-/// The cloud answered.
+/// The cloud has answered a poll for a termination notice.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Polled(Result<Option<Notice>, CloudError>);
+struct NoticePolled(Result<Option<Notice>, CloudError>);
 
 /// The attempt to acknowledge the termination has finished. True if the node was drained and the cloud was informed.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Acknowledged(bool);
+struct AcknowledgeEnded(bool);
 
 /// The termination status of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Termination {
     NotPlanned,
+    /// The cloud may soon pause or terminate the machine, but has set no time.
     AtRisk,
-    Ends(Instant),
+    PlannedAt(Instant),
 }
 
 /// The other parts of the node that the watcher informs or asks.
 pub struct Collaborators {
     /// Forwards the termination notice to the leader.
-    pub leader_session: Recipient<Announced>,
-    /// Reports whether pods are left.
+    pub leader_session: Recipient<TerminationNotice>,
+    /// Reports whether all pods are gone from this node.
     pub drained: Recipient<IsDrained>,
-    /// Gives up leadership.
-    pub membership: Recipient<Leave>,
+    /// Gives up this node's leadership.
+    pub membership: Recipient<SetLeaving>,
     /// Returns true while this node is a voter, or has volumes that are not saved yet.
     pub is_needed: Box<dyn Fn() -> bool>,
 }
 
-/// The actor. Invariant: `announced` is the status that the session and the membership keeper last received.
+/// The actor. Invariant: `announced_status` is the status that the session and the membership keeper last received.
 pub struct TerminationWatcher {
     cloud: Rc<dyn Cloud>,
     collaborators: Collaborators,
-    announced: Termination,
+    announced_status: Termination,
     request_in_flight: bool,
     /// The last request to the cloud failed.
     is_failing: bool,
     /// The cloud has been informed that this node is drained, or that request is in flight.
-    acknowledged: bool,
+    is_acknowledged: bool,
 }
 
 impl TerminationWatcher {
@@ -70,10 +72,10 @@ impl TerminationWatcher {
         Self {
             cloud,
             collaborators,
-            announced: Termination::NotPlanned,
+            announced_status: Termination::NotPlanned,
             request_in_flight: false,
             is_failing: false,
-            acknowledged: false,
+            is_acknowledged: false,
         }
     }
 
@@ -83,25 +85,28 @@ impl TerminationWatcher {
         }
         self.request_in_flight = true;
         let (cloud, me) = (self.cloud.clone(), ctx.address());
-        let task = async move { me.do_send(Polled(cloud.notice().await)) };
+        let task = async move { me.do_send(NoticePolled(cloud.notice().await)) };
         ctx.spawn(task.into_actor(self));
     }
 
     fn announce(&mut self, status: Termination) {
-        let previous = std::mem::replace(&mut self.announced, status);
+        let previous = std::mem::replace(&mut self.announced_status, status);
         let leaving = match status {
             Termination::NotPlanned => Leaving::No,
             Termination::AtRisk => Leaving::AtRisk,
-            Termination::Ends(_) => Leaving::Announced,
+            Termination::PlannedAt(_) => Leaving::Announced,
         };
-        self.collaborators.membership.do_send(Leave(leaving));
+        self.collaborators.membership.do_send(SetLeaving(leaving));
         match (previous, status) {
-            (_, Termination::Ends(deadline)) => {
+            (_, Termination::PlannedAt(deadline)) => {
                 self.collaborators
                     .leader_session
-                    .do_send(Announced(Some(deadline)));
+                    .do_send(TerminationNotice(Some(deadline)));
             }
-            (Termination::Ends(_), _) => self.collaborators.leader_session.do_send(Announced(None)),
+            (Termination::PlannedAt(_), _) => self
+                .collaborators
+                .leader_session
+                .do_send(TerminationNotice(None)),
             _ => {}
         }
     }
@@ -109,10 +114,10 @@ impl TerminationWatcher {
     /// Informs the cloud that it may terminate this machine, once the node has no pods, no vote and no unsaved volume.
     /// The machine can then be restarted sooner. A voter without a replacement keeps running until the deadline.
     fn acknowledge(&mut self, ctx: &mut Context<Self>) {
-        if self.acknowledged || (self.collaborators.is_needed)() {
+        if self.is_acknowledged || (self.collaborators.is_needed)() {
             return;
         }
-        self.acknowledged = true;
+        self.is_acknowledged = true;
         let (cloud, drained) = (self.cloud.clone(), self.collaborators.drained.clone());
         let task = async move {
             if !drained.send(IsDrained).await.unwrap_or(false) {
@@ -126,7 +131,7 @@ impl TerminationWatcher {
             result.is_ok()
         };
         let me = ctx.address();
-        ctx.spawn(async move { me.do_send(Acknowledged(task.await)) }.into_actor(self));
+        ctx.spawn(async move { me.do_send(AcknowledgeEnded(task.await)) }.into_actor(self));
     }
 }
 
@@ -139,18 +144,18 @@ impl Actor for TerminationWatcher {
     }
 }
 
-impl Handler<Acknowledged> for TerminationWatcher {
+impl Handler<AcknowledgeEnded> for TerminationWatcher {
     type Result = ();
 
-    fn handle(&mut self, Acknowledged(done): Acknowledged, _: &mut Self::Context) {
-        self.acknowledged = done;
+    fn handle(&mut self, AcknowledgeEnded(has_succeeded): AcknowledgeEnded, _: &mut Self::Context) {
+        self.is_acknowledged = has_succeeded;
     }
 }
 
-impl Handler<Polled> for TerminationWatcher {
+impl Handler<NoticePolled> for TerminationWatcher {
     type Result = ();
 
-    fn handle(&mut self, Polled(answer): Polled, ctx: &mut Self::Context) {
+    fn handle(&mut self, NoticePolled(answer): NoticePolled, ctx: &mut Self::Context) {
         self.request_in_flight = false;
         let notice = match answer {
             Ok(notice) => notice,
@@ -163,25 +168,25 @@ impl Handler<Polled> for TerminationWatcher {
             }
         };
         self.is_failing = false;
-        match (self.announced, notice) {
+        match (self.announced_status, notice) {
             (Termination::NotPlanned, None) | (Termination::AtRisk, Some(Notice::AtRisk)) => {}
             (_, None) => {
                 tracing::warn!("this machine is not going to be evicted any more");
-                self.acknowledged = false;
+                self.is_acknowledged = false;
                 self.announce(Termination::NotPlanned);
             }
             (_, Some(Notice::AtRisk)) => {
                 tracing::warn!("this machine may soon be paused or evicted");
                 self.announce(Termination::AtRisk);
             }
-            (announced, Some(Notice::Termination { within })) => {
+            (announced_status, Some(Notice::Termination { within })) => {
                 let deadline = Instant::now() + within;
-                if matches!(announced, Termination::Ends(previous) if distance_ms(previous, deadline) < DEADLINE_TOLERANCE_MS)
+                if matches!(announced_status, Termination::PlannedAt(previous) if distance_ms(previous, deadline) < DEADLINE_TOLERANCE_MS)
                 {
                     return self.acknowledge(ctx);
                 }
                 tracing::warn!(?within, "this machine is going to be evicted");
-                self.announce(Termination::Ends(deadline));
+                self.announce(Termination::PlannedAt(deadline));
             }
         }
     }
@@ -189,8 +194,8 @@ impl Handler<Polled> for TerminationWatcher {
 
 /// Milliseconds between two moments.
 fn distance_ms(a: Instant, b: Instant) -> u64 {
-    let between = a.max(b).duration_since(a.min(b));
-    u64::try_from(between.as_millis()).unwrap_or(u64::MAX)
+    let distance = a.max(b).duration_since(a.min(b));
+    u64::try_from(distance.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -206,14 +211,14 @@ mod tests {
     /// The cloud's response: the time of the termination, or that the machine is at risk.
     type CloudResponse = Result<Option<Termination>, CloudError>;
 
-    /// A cloud that returns the response that the test sets, and counts acknowledgements.
+    /// A fake cloud. The tuple holds the response that the test sets, and the number of acknowledgements.
     struct FakeCloud(Rc<RefCell<(CloudResponse, u32)>>);
 
     #[async_trait(?Send)]
     impl Cloud for FakeCloud {
         async fn notice(&self) -> Result<Option<Notice>, CloudError> {
             Ok(match self.0.borrow().0.clone()? {
-                Some(Termination::Ends(deadline)) => Some(Notice::Termination {
+                Some(Termination::PlannedAt(deadline)) => Some(Notice::Termination {
                     within: deadline.saturating_duration_since(Instant::now()),
                 }),
                 Some(Termination::AtRisk) => Some(Notice::AtRisk),
@@ -231,7 +236,7 @@ mod tests {
         }
     }
 
-    /// Records the watcher's announcements, and reports whether pods are left.
+    /// Records the watcher's announcements, and answers [`IsDrained`] with the value of `drained`.
     struct Recorder {
         announcements: mpsc::UnboundedSender<Option<Instant>>,
         leaving: mpsc::UnboundedSender<Leaving>,
@@ -242,10 +247,14 @@ mod tests {
         type Context = Context<Self>;
     }
 
-    impl Handler<Announced> for Recorder {
+    impl Handler<TerminationNotice> for Recorder {
         type Result = ();
 
-        fn handle(&mut self, Announced(deadline): Announced, _: &mut Self::Context) {
+        fn handle(
+            &mut self,
+            TerminationNotice(deadline): TerminationNotice,
+            _: &mut Self::Context,
+        ) {
             self.announcements.send(deadline).unwrap();
         }
     }
@@ -258,10 +267,10 @@ mod tests {
         }
     }
 
-    impl Handler<Leave> for Recorder {
+    impl Handler<SetLeaving> for Recorder {
         type Result = ();
 
-        fn handle(&mut self, Leave(leaving): Leave, _: &mut Self::Context) {
+        fn handle(&mut self, SetLeaving(leaving): SetLeaving, _: &mut Self::Context) {
             self.leaving.send(leaving).unwrap();
         }
     }
@@ -278,7 +287,7 @@ mod tests {
             drained: drained.clone(),
         };
         let recorder = recorder.start();
-        let response = Rc::new(RefCell::new((Ok(None), 0)));
+        let cloud_state = Rc::new(RefCell::new((Ok(None), 0)));
         let is_voter = Rc::new(RefCell::new(false));
         let is_voter_clone = is_voter.clone();
         let collaborators = Collaborators {
@@ -287,25 +296,25 @@ mod tests {
             membership: recorder.recipient(),
             is_needed: Box::new(move || *is_voter_clone.borrow()),
         };
-        TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), collaborators).start();
+        TerminationWatcher::new(Rc::new(FakeCloud(cloud_state.clone())), collaborators).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
         sleep().await;
         assert!(
             announcements.try_recv().is_err(),
             "expected no announcement"
         );
-        response.borrow_mut().0 = Ok(Some(Termination::AtRisk));
+        cloud_state.borrow_mut().0 = Ok(Some(Termination::AtRisk));
         sleep().await;
         assert_eq!(leave_messages.try_recv(), Ok(Leaving::AtRisk));
         assert!(leave_messages.try_recv().is_err() && announcements.try_recv().is_err());
         let deadline = Instant::now() + Duration::from_secs(30);
-        response.borrow_mut().0 = Ok(Some(Termination::Ends(deadline)));
+        cloud_state.borrow_mut().0 = Ok(Some(Termination::PlannedAt(deadline)));
         let started_at = Instant::now();
         assert_eq!(announcements.recv().await, Some(Some(deadline)));
         assert!(started_at.elapsed() <= Duration::from_millis(POLL_INTERVAL_MS));
         sleep().await;
         assert_eq!(
-            response.borrow().1,
+            cloud_state.borrow().1,
             0,
             "acknowledged although pods are left"
         );
@@ -313,20 +322,20 @@ mod tests {
         *drained.borrow_mut() = true;
         sleep().await;
         assert_eq!(
-            response.borrow().1,
+            cloud_state.borrow().1,
             0,
             "acknowledged although the node votes"
         );
         *is_voter.borrow_mut() = false;
         sleep().await;
-        assert_eq!(response.borrow().1, 1, "expected one acknowledgement");
-        response.borrow_mut().0 = Err(CloudError("busy".into()));
+        assert_eq!(cloud_state.borrow().1, 1, "expected one acknowledgement");
+        cloud_state.borrow_mut().0 = Err(CloudError("busy".into()));
         sleep().await;
         assert!(
             announcements.try_recv().is_err(),
             "the notice should be sent only once"
         );
-        response.borrow_mut().0 = Ok(None);
+        cloud_state.borrow_mut().0 = Ok(None);
         assert_eq!(announcements.recv().await, Some(None));
         sleep().await;
         assert!(

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::actors::protocol::messages::{Consistency, Read, Submit, Watch};
+use crate::actors::protocol::messages::{Consistency, GetView, Submit, Watch};
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -28,11 +28,11 @@ pub struct Dependencies {
     pub runtime: Rc<dyn ContainerRuntime>,
     /// Stores volumes while they move between nodes.
     pub objects: Option<Rc<dyn Objects>>,
-    /// Returns the state.
-    pub read: Recipient<Read>,
+    /// Returns this node's copy of the cluster's state.
+    pub read: Recipient<GetView>,
     /// Reports changes of the state.
     pub watch: Recipient<Watch>,
-    /// Receives the writes.
+    /// Submits writes to the cluster.
     pub submit: Recipient<Submit>,
     /// The clock for Events.
     pub clock: Rc<dyn Clock>,
@@ -44,15 +44,21 @@ impl Dependencies {
     /// Waits until this node has a copy of the state, and returns the copy. Returns `None` if the node is stopping.
     pub(super) async fn view(&self) -> Option<View> {
         loop {
-            match self.read.send(Read(Consistency::AtLeast(0))).await.ok()? {
+            match self
+                .read
+                .send(GetView(Consistency::AtLeast(0)))
+                .await
+                .ok()?
+            {
                 Ok(view) => return Some(view),
                 Err(_) => tokio::time::sleep(JOIN_RETRY_DELAY).await,
             }
         }
     }
 
-    pub(super) async fn class(&self, name: &str) -> Result<StorageClass, String> {
-        let view = self.read.send(Read(Consistency::AtLeast(0))).await;
+    /// Reads the StorageClass with this name.
+    pub(super) async fn storage_class(&self, name: &str) -> Result<StorageClass, String> {
+        let view = self.read.send(GetView(Consistency::AtLeast(0))).await;
         let view = view.ok().and_then(Result::ok);
         let key = format!("storageclasses.storage.k8s.io//{name}");
         let record = view.as_ref().and_then(|view| view.get(&key));

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
-use super::super::pod::PodMachine;
+use super::super::pod::PodState;
 use super::super::supplies::{
-    PRESSURE_TRANSITION_PERIOD, PodFiles, Resource, Supplies, Supply, quantity,
+    Measurement, PRESSURE_TRANSITION_PERIOD, PodDiskUse, Resource, Supply, quantity,
 };
 use super::super::types::{PodUsage, Uid};
 use super::Agent;
-use crate::resource::cache::pods::{Part, totals};
+use crate::resource::cache::pods::{AmountKind, totals};
 use crate::resource::schema::quantity::Quantity;
 
 /// Pods with this priority or a higher one are never evicted for a shortage (Kubernetes' `SystemCriticalPriority`).
@@ -33,31 +33,32 @@ impl Agent {
     /// The pods whose disk usage must be measured: pods with storage limits, or all pods if the disk is nearly full.
     pub fn pods_to_measure(&self, now: Duration) -> Vec<Uid> {
         let is_short = self.shortages(now).contains(&Resource::Disk);
-        let uid_to_measure = |(uid, machine): (&Uid, &PodMachine)| {
-            let spec = machine.desired.as_ref()?.pod.spec.as_ref()?;
-            (machine.is_active() && (is_short || has_storage_limit(spec))).then(|| uid.clone())
+        let uid_to_measure = |(uid, state): (&Uid, &PodState)| {
+            let spec = state.desired.as_ref()?.pod.spec.as_ref()?;
+            (state.is_active() && (is_short || has_storage_limit(spec))).then(|| uid.clone())
         };
         self.pods.iter().filter_map(uid_to_measure).collect()
     }
 
     /// Evicts pods that exceed their storage limits, and one more pod if the node is short of a resource.
-    pub(super) fn on_measured(&mut self, supplies: &Supplies, now: Duration) {
-        if let Some(disk) = supplies.left.get(&Resource::Disk) {
+    pub(super) fn on_measured(&mut self, measurement: &Measurement, now: Duration) {
+        if let Some(disk) = measurement.resources.get(&Resource::Disk) {
             self.disk_bytes = disk.capacity;
         }
-        for (uid, files) in &supplies.files {
-            let machine = self.pods.get_mut(uid).filter(|machine| machine.is_active());
-            let Some(machine) = machine else { continue };
-            let spec = machine
+        for (uid, disk_usage) in &measurement.disk_usage {
+            let state = self.pods.get_mut(uid).filter(|state| state.is_active());
+            let Some(state) = state else { continue };
+            let spec = state
                 .desired
                 .as_ref()
                 .and_then(|assignment| assignment.pod.spec.as_ref());
-            if let Some(reason) = spec.and_then(|spec| limit_violation(spec, files)) {
-                machine.evict(reason, true);
+            if let Some(reason) = spec.and_then(|spec| limit_violation(spec, disk_usage)) {
+                let frees_disk = true;
+                state.evict(reason, frees_disk);
             }
         }
         let mut shortage = None;
-        for (resource, supply) in &supplies.left {
+        for (resource, supply) in &measurement.resources {
             if resource.is_short(*supply) {
                 self.pressure_until
                     .insert(*resource, now + PRESSURE_TRANSITION_PERIOD);
@@ -65,40 +66,37 @@ impl Agent {
             }
         }
         // Evict one pod at a time, because one eviction may free enough resources for the remaining pods.
-        let is_evicting = self.pods.values().any(PodMachine::is_being_evicted);
-        let (Some((resource, supply)), false) = (shortage, is_evicting) else {
+        let is_evicting = self.pods.values().any(PodState::is_being_evicted);
+        let Some((resource, supply)) = shortage.filter(|_| !is_evicting) else {
             return;
         };
-        let used = usage_by_pod(resource, supplies);
-        let is_evictable = |machine: &PodMachine| {
-            let pod = machine.desired.as_ref().map(|assignment| &assignment.pod);
+        let pod_usage = usage_by_pod(resource, measurement);
+        let is_evictable = |state: &PodState| {
+            let pod = state.desired.as_ref().map(|assignment| &assignment.pod);
             let spec = pod.and_then(|pod| pod.spec.as_ref());
-            machine.is_active()
+            state.is_active()
                 && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL_PRIORITY)
         };
         // Pods that use more than they request are evicted first. Ties are broken by the lowest priority, and then by
         // the largest usage above the request.
-        let rank = |uid: &Uid, machine: &PodMachine| {
-            let pod = &machine.desired.as_ref()?.pod;
+        let eviction_rank = |uid: &Uid, state: &PodState| {
+            let pod = &state.desired.as_ref()?.pod;
             let priority = pod.spec.as_ref()?.priority.unwrap_or(0);
-            let used = used.get(uid).copied().unwrap_or(0);
+            let used = pod_usage.get(uid).copied().unwrap_or(0);
             let request = requested(pod, resource);
             let overuse = i128::from(used) - i128::from(request);
             Some((used > request, Reverse(priority), overuse))
         };
-        let pods = self
-            .pods
-            .iter()
-            .filter(|(_, machine)| is_evictable(machine));
-        let victim = pods.max_by_key(|(uid, machine)| rank(uid, machine));
-        let victim = victim.map(|(uid, machine)| {
-            let reason = eviction_message(resource, supply, machine, uid, supplies);
+        let pods = self.pods.iter().filter(|(_, state)| is_evictable(state));
+        let victim = pods.max_by_key(|(uid, state)| eviction_rank(uid, state));
+        let victim = victim.map(|(uid, state)| {
+            let reason = eviction_message(resource, supply, state, uid, measurement);
             (uid.clone(), reason)
         });
         if let Some((uid, reason)) = victim
-            && let Some(machine) = self.pods.get_mut(&uid)
+            && let Some(state) = self.pods.get_mut(&uid)
         {
-            machine.evict(reason, resource == Resource::Disk);
+            state.evict(reason, resource == Resource::Disk);
         }
     }
 }
@@ -109,8 +107,10 @@ fn has_storage_limit(spec: &PodSpec) -> bool {
     let has_limit = |container: &Container| storage_limit(container).is_some();
     spec.containers.iter().any(has_limit)
         || volumes.any(|volume| {
-            let empty = volume.empty_dir.as_ref();
-            empty.is_some_and(|empty| empty.size_limit.is_some() && is_disk(&empty.medium))
+            let empty_dir = volume.empty_dir.as_ref();
+            empty_dir.is_some_and(|empty_dir| {
+                empty_dir.size_limit.is_some() && is_disk(&empty_dir.medium)
+            })
         })
 }
 
@@ -124,16 +124,16 @@ fn storage_limit(container: &Container) -> Option<u64> {
 }
 
 /// The eviction message if a pod exceeds a storage limit; `None` if it does not.
-fn limit_violation(spec: &PodSpec, files: &PodFiles) -> Option<String> {
+fn limit_violation(spec: &PodSpec, disk_usage: &PodDiskUse) -> Option<String> {
     for volume in spec.volumes.iter().flatten() {
         let size = volume
             .empty_dir
             .as_ref()
-            .and_then(|empty| empty.size_limit.as_ref());
+            .and_then(|empty_dir| empty_dir.size_limit.as_ref());
         let bytes = size.and_then(|size| Quantity::parse(&size.0).ok());
         let bytes = bytes.map(Quantity::value).filter(|bytes| *bytes > 0);
         if let (Some(size), Some(bytes), Some(used)) =
-            (size, bytes, files.volumes.get(&volume.name))
+            (size, bytes, disk_usage.volumes.get(&volume.name))
             && *used > bytes
         {
             let name = &volume.name;
@@ -146,14 +146,14 @@ fn limit_violation(spec: &PodSpec, files: &PodFiles) -> Option<String> {
     // If any container has no limit, the pod has no total limit.
     let limits = spec.containers.iter().map(storage_limit);
     let total_limit: Option<u64> = limits.sum();
-    if let Some(total_limit) = total_limit.filter(|total_limit| files.total() > *total_limit) {
+    if let Some(total_limit) = total_limit.filter(|total_limit| disk_usage.total() > *total_limit) {
         let total_limit = quantity(total_limit);
         return Some(format!(
             "Pod ephemeral local storage usage exceeds the total limit of containers {total_limit}. "
         ));
     }
     let exceeds_limit = |container: &&Container| {
-        let used = files
+        let used = disk_usage
             .containers
             .get(&container.name)
             .copied()
@@ -169,7 +169,7 @@ fn limit_violation(spec: &PodSpec, files: &PodFiles) -> Option<String> {
 }
 
 /// How much of a resource each pod uses.
-fn usage_by_pod(resource: Resource, supplies: &Supplies) -> BTreeMap<&Uid, u64> {
+fn usage_by_pod(resource: Resource, measurement: &Measurement) -> BTreeMap<&Uid, u64> {
     let memory = |pod: &PodUsage| {
         pod.containers
             .values()
@@ -177,26 +177,26 @@ fn usage_by_pod(resource: Resource, supplies: &Supplies) -> BTreeMap<&Uid, u64> 
             .sum()
     };
     match resource {
-        Resource::Memory => supplies
-            .usage
+        Resource::Memory => measurement
+            .container_usage
             .iter()
             .map(|pod| (&pod.uid, memory(pod)))
             .collect(),
-        Resource::Disk => supplies
-            .files
+        Resource::Disk => measurement
+            .disk_usage
             .iter()
-            .map(|(uid, files)| (uid, files.total()))
+            .map(|(uid, disk_usage)| (uid, disk_usage.total()))
             .collect(),
         // Process ids are not counted per pod.
         Resource::Pids => BTreeMap::new(),
     }
 }
 
-/// The amount of a resource that a pod requests. Pods within their request are evicted last.
+/// The amount of a resource that a pod requests. Pods that use no more than they request are evicted last.
 fn requested(pod: &Pod, resource: Resource) -> u64 {
     let name = resource.name();
     let spec = pod.spec.as_ref();
-    let requests = spec.and_then(|spec| totals(spec, Part::Requests).ok());
+    let requests = spec.and_then(|spec| totals(spec, AmountKind::Requests).ok());
     requests
         .and_then(|requests| requests.get(name).copied())
         .unwrap_or_default()
@@ -205,26 +205,34 @@ fn requested(pod: &Pod, resource: Resource) -> u64 {
 fn eviction_message(
     resource: Resource,
     supply: Supply,
-    machine: &PodMachine,
+    state: &PodState,
     uid: &Uid,
-    supplies: &Supplies,
+    measurement: &Measurement,
 ) -> String {
     let (name, threshold) = (resource.name(), quantity(resource.threshold(supply)));
     let text = format!(
         "The node was low on resource: {name}. Threshold quantity: {threshold}, available: {}. ",
         quantity(supply.available)
     );
-    let used = |container: &str| match resource {
+    let usage_of = |container: &str| match resource {
         Resource::Memory => {
-            let pod = supplies.usage.iter().find(|pod| pod.uid == *uid)?;
+            let pod = measurement
+                .container_usage
+                .iter()
+                .find(|pod| pod.uid == *uid)?;
             pod.containers
                 .get(container)
                 .map(|usage| usage.memory_bytes)
         }
-        Resource::Disk => supplies.files.get(uid)?.containers.get(container).copied(),
+        Resource::Disk => measurement
+            .disk_usage
+            .get(uid)?
+            .containers
+            .get(container)
+            .copied(),
         Resource::Pids => None,
     };
-    let spec = machine
+    let spec = state
         .desired
         .as_ref()
         .and_then(|assignment| assignment.pod.spec.as_ref());
@@ -234,7 +242,7 @@ fn eviction_message(
         let request = resources.and_then(|all| all.requests.as_ref()?.get(name));
         let request = request.and_then(|request| Quantity::parse(&request.0).ok());
         let request = request.map(Quantity::value).unwrap_or_default();
-        let used = used(&container.name).filter(|used| *used > request)?;
+        let used = usage_of(&container.name).filter(|used| *used > request)?;
         Some(format!(
             "Container {} was using {}, request is {}, has larger consumption of {name}. ",
             container.name,

@@ -1,15 +1,16 @@
-//! Ephemeral containers (`kubectl debug`): they are added to a pod that runs, and each runs once.
+//! Ephemeral containers (`kubectl debug`): they are added to a running pod, and they are never restarted.
 
 use super::super::types::Assignment;
-use super::{PodMachine, Slot, StepContext};
+use super::{PodState, Slot, StepContext};
 
-impl PodMachine {
+impl PodState {
     /// Starts the ephemeral containers that have not run yet, regardless of the pod's restart policy.
     pub(super) fn run_ephemeral(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) {
         for container in &assignment.ephemeral {
             let has_ended = |slot: &Slot| slot.exit().is_some();
             if !self.slot(&container.name).is_some_and(has_ended) {
-                self.ensure_container(assignment, container, false, step);
+                let is_init = false;
+                self.ensure_container(assignment, container, is_init, step);
             }
         }
     }

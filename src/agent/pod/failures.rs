@@ -7,23 +7,23 @@ use jiff::Timestamp;
 use super::super::operation::Failure;
 use super::super::types::{ContainerState, Exit};
 use super::slot::Waiting;
-use super::{InFlight, PodMachine};
+use super::{InFlight, PodState};
 
-impl PodMachine {
+impl PodState {
     pub(super) fn on_failed(
         &mut self,
-        flight: InFlight,
+        entry: InFlight,
         failure: Failure,
         message: String,
         now: Duration,
         wall: Timestamp,
     ) {
-        match flight {
+        match entry {
             InFlight::Hook(name, id) => self.on_hook_ended(&name, &id, Some(&message)),
             InFlight::Resize(name, ..) => self.on_resize_failed(&name, message, now),
             InFlight::Image(container, image) => {
                 let slot = self.slots.entry(container).or_default();
-                // The container's own image is pulled before the images of its volumes.
+                // The container's own image is pulled first, so it is the failed image if no image is ready yet.
                 let is_main_image = slot.images.is_empty();
                 slot.pull_backoff.fail(now);
                 slot.waiting = Some(Waiting {
@@ -60,12 +60,12 @@ impl PodMachine {
             }
             InFlight::Volumes(_) | InFlight::Sandbox(..) => {
                 // Render the volumes again for the next attempt instead of holding them in memory until then.
-                self.volumes_dirty |= matches!(flight, InFlight::Volumes(_));
+                self.volumes_dirty |= matches!(entry, InFlight::Volumes(_));
                 self.last_error = Some(message);
                 self.runtime_backoff.fail(now);
             }
             InFlight::Stop(..)
-            | InFlight::Remove(_)
+            | InFlight::RemoveContainer(_)
             | InFlight::RemoveSandbox(_)
             | InFlight::RemovePod => {
                 self.runtime_backoff.fail(now);

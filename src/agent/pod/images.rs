@@ -10,14 +10,15 @@ use k8s_openapi::api::core::v1::Container;
 use super::super::maps::Data;
 use super::super::operation::Operation;
 use super::super::types::{Assignment, PullPolicy};
-use super::{InFlight, PodMachine, StepContext};
+use super::{InFlight, PodState, StepContext};
 use crate::resource::defaults;
 
 /// How long a container's status shows `ErrImagePull` before `ImagePullBackOff`.
 const PULL_ERROR_DISPLAY_TIME: Duration = Duration::from_secs(2);
 
-impl PodMachine {
-    /// Whether all images for the container's next start are on the node. Pulls missing images one after the other.
+impl PodState {
+    /// Starts a pull of the first missing image, unless a pull or a back-off is in progress. Returns true if all images
+    /// for the container's next start are on the node.
     pub(super) fn ensure_images(
         &mut self,
         assignment: &Assignment,
@@ -32,12 +33,11 @@ impl PodMachine {
             return true;
         };
         if !slot.pull_backoff.is_over(step.now) {
-            let was_shown_long_enough = slot.pull_backoff.remaining(step.now)
-                + PULL_ERROR_DISPLAY_TIME
+            let was_error_shown = slot.pull_backoff.remaining(step.now) + PULL_ERROR_DISPLAY_TIME
                 <= slot.pull_backoff.delay();
             if let Some(waiting) = &mut slot.waiting
                 && waiting.reason == "ErrImagePull"
-                && was_shown_long_enough
+                && was_error_shown
             {
                 waiting.reason = "ImagePullBackOff";
                 waiting.message = format!("Back-off pulling image {image:?}: {}", waiting.message);
@@ -51,8 +51,8 @@ impl PodMachine {
                 policy,
                 secrets: pull_secrets(assignment),
             };
-            let flight = InFlight::Image(container.name.clone(), image);
-            self.perform(flight, operation, step);
+            let entry = InFlight::Image(container.name.clone(), image);
+            self.perform(entry, operation, step);
         }
         false
     }
@@ -60,7 +60,7 @@ impl PodMachine {
     /// Whether an image for this container is being pulled.
     pub(super) fn is_pulling(&self, container: &str) -> bool {
         let is_pull =
-            |flight: &InFlight| matches!(flight, InFlight::Image(name, _) if name == container);
+            |entry: &InFlight| matches!(entry, InFlight::Image(name, _) if name == container);
         self.in_flight.values().any(is_pull)
     }
 }
@@ -84,7 +84,7 @@ fn required_images(assignment: &Assignment, container: &Container) -> Vec<(Strin
     images
 }
 
-/// The Secrets in `imagePullSecrets`, each only once. Like the kubelet, this skips a missing Secret, because the image
+/// The Secrets in `imagePullSecrets`, each only once. As in the kubelet, a missing Secret is skipped, because the image
 /// may be public.
 fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     let spec = assignment.pod.spec.iter();
@@ -96,8 +96,8 @@ fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
 }
 
 /// When to pull an image. If the pod sets no policy, the API's default applies.
-fn pull_policy(configured: Option<&str>, image: &str) -> PullPolicy {
-    match configured.unwrap_or_else(|| defaults::pod::pull_policy(image)) {
+fn pull_policy(policy_name: Option<&str>, image: &str) -> PullPolicy {
+    match policy_name.unwrap_or_else(|| defaults::pod::pull_policy(image)) {
         "Always" => PullPolicy::Always,
         "Never" => PullPolicy::Never,
         _ => PullPolicy::IfNotPresent,

@@ -1,4 +1,4 @@
-//! [`PodMachine`]: the state of one pod on this node, from its sandbox to the end of its last container.
+//! [`PodState`] is the state of one pod on this node, from its sandbox to the end of its last container.
 //!
 //! `observe` and `on_performed` update the state from the runtime, `plan.rs` decides what to do next, and
 //! `../status.rs` turns the state into a `PodStatus`.
@@ -36,10 +36,10 @@ use super::types::{
     Assignment, ContainerRecord, ContainerState, DesiredPod, Limits, PodRef, SandboxRecord,
 };
 use crate::resource::cache::pods::{Requests, ephemeral_containers};
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 use slot::Backoff;
 
-/// The state that the methods of [`PodMachine`] share during one step of the agent.
+/// The state that the methods of [`PodState`] share during one step of the agent.
 pub(super) struct StepContext<'a> {
     pub(super) now: Duration,
     pub(super) wall: Timestamp,
@@ -51,9 +51,10 @@ pub(super) struct StepContext<'a> {
     pub(super) render_limiter: &'a mut RenderLimiter,
 }
 
-/// An operation that has begun and not ended.
+/// An entry in `PodState::in_flight`: an operation that has begun and not ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InFlight {
+    /// The hash of the volumes that are being written.
     Volumes(u64),
     /// The number of the attempt, and the grace period in seconds.
     Sandbox(u32, u64),
@@ -63,7 +64,7 @@ enum InFlight {
     Start(Box<super::types::ContainerSpec>),
     /// The container's id, and when SIGKILL is sent.
     Stop(String, Duration),
-    Remove(String),
+    RemoveContainer(String),
     RemovePod,
     /// The container's name and id.
     Hook(String, String),
@@ -96,12 +97,12 @@ pub(super) struct TerminalPhase {
     clippy::struct_excessive_bools,
     reason = "the flags are independent of each other"
 )]
-pub(super) struct PodMachine {
+pub(super) struct PodState {
     pub(super) pod: PodRef,
     /// The definition that the leader wants; `None` if the leader does not want the pod.
     pub(super) desired: Option<Assignment>,
     /// The ConfigMaps and Secrets that `desired` refers to.
-    reads: BTreeSet<Read>,
+    reads: BTreeSet<ReadTarget>,
     /// The hash of each container in `desired`, by name.
     hashes: BTreeMap<String, String>,
     pub(super) sandbox: Option<SandboxRecord>,
@@ -109,10 +110,11 @@ pub(super) struct PodMachine {
     pub(super) last_error: Option<String>,
     /// Addresses of the newest sandbox.
     pub(super) ips: Vec<IpAddr>,
-    /// The containers, by name. Boxed, because even a map with one entry allocates room for eleven.
+    /// The containers, by name. Boxed, because a `BTreeMap` always allocates room for at least 11 values.
     pub(super) slots: BTreeMap<String, Box<Slot>>,
     pub(super) terminal_phase: Option<TerminalPhase>,
     pub(super) started_at: Timestamp,
+    /// The runtime has removed everything that belongs to the pod.
     pub(super) gone: bool,
     /// The last report to the leader.
     pub(super) reported: Option<Report>,
@@ -124,33 +126,34 @@ pub(super) struct PodMachine {
     pub(super) pod_level_resources: Option<ResourceRequirements>,
     /// Why the node has not allocated the requested resources.
     pub(super) postponed_resize: Option<PostponedResize>,
-    files: FilesState,
+    files_state: FilesState,
     sandbox_attempt: u32,
     stale_sandboxes: BTreeSet<String>,
     stale_containers: BTreeSet<String>,
     /// Ids in `slots` whose containers were removed from the runtime.
     removed_containers: BTreeSet<String>,
+    /// The operations in flight, by ticket.
     in_flight: BTreeMap<u64, InFlight>,
     runtime_backoff: Backoff,
     volumes_dirty: bool,
     volumes_hash: Option<u64>,
     is_state_known: bool,
-    /// The agent's count of outcomes when this pod's last operation ended. Older inventories are ignored.
-    last_performed: u64,
+    /// The agent's count of ended operations when this pod's last operation ended. Older inventories are ignored.
+    last_ended_count: u64,
     /// A stop has ended, so the containers' states are unknown until the next inventory.
     needs_inventory: bool,
     /// When a unique pod's lease ends; `None` if it never had one here, or lost it.
     pub(super) leased_until: Option<Duration>,
     /// For a unique pod: the pod cannot have run on another node, because this node has held a lease without a gap
     /// since it started the pod.
-    pub(super) trusted: bool,
+    pub(super) ran_nowhere_else: bool,
     /// Events to write in the next step.
     notes: Vec<PendingNote>,
     /// The earliest time to repeat the kill of a unique pod that has no lease.
     next_kill_at: Duration,
 }
 
-impl PodMachine {
+impl PodState {
     /// A pod without any known state.
     pub(super) fn new(pod: PodRef, wall: Timestamp) -> Self {
         Self {
@@ -166,7 +169,7 @@ impl PodMachine {
             started_at: wall,
             gone: false,
             reported: None,
-            files: FilesState::default(),
+            files_state: FilesState::default(),
             sandbox_attempt: 0,
             stale_sandboxes: BTreeSet::new(),
             stale_containers: BTreeSet::new(),
@@ -180,10 +183,10 @@ impl PodMachine {
             requested: None,
             pod_level_resources: None,
             postponed_resize: None,
-            last_performed: 0,
+            last_ended_count: 0,
             needs_inventory: false,
             leased_until: None,
-            trusted: false,
+            ran_nowhere_else: false,
             notes: Vec::new(),
             next_kill_at: Duration::ZERO,
         }
@@ -197,17 +200,17 @@ impl PodMachine {
             pod: wanted.pod,
             ..Assignment::default()
         };
-        assignment.set_referred(maps.lookup(&self.reads));
+        assignment.set_referenced(maps.lookup(&self.reads));
         self.assign(assignment);
     }
 
     /// Updates the pod's ConfigMaps, Secrets and claims if it refers to any of `changed`.
-    pub(super) fn on_maps_changed(&mut self, changed: &BTreeSet<Read>, maps: &Maps) {
+    pub(super) fn on_maps_changed(&mut self, changed: &BTreeSet<ReadTarget>, maps: &Maps) {
         let Some(assignment) = &mut self.desired else {
             return;
         };
         if changed.iter().any(|read| self.reads.contains(read)) {
-            assignment.set_referred(maps.lookup(&self.reads));
+            assignment.set_referenced(maps.lookup(&self.reads));
             self.render_again();
         }
     }
@@ -274,7 +277,7 @@ impl PodMachine {
 
     /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.
     pub(super) fn is_empty_on_node(&self) -> bool {
-        let is_empty = |slot: &Slot| slot.current.is_none() && slot.last.is_none();
+        let is_empty = |slot: &Slot| slot.current.is_none() && slot.previous.is_none();
         self.is_state_known
             && self.sandbox.is_none()
             && self.all_slots().all(is_empty)
@@ -290,7 +293,7 @@ impl PodMachine {
     }
 
     /// Whether an inventory has shown the pod's state, so that its status can be reported.
-    pub(super) fn is_known(&self) -> bool {
+    pub(super) fn is_state_known(&self) -> bool {
         self.is_state_known
     }
 
@@ -327,17 +330,17 @@ impl PodMachine {
         has_succeeded && (self.sandbox.is_none() || self.has_succeeded(&init.name))
     }
 
-    /// Updates the state from the runtime's sandboxes and containers of this pod. `performed` is the number of
+    /// Updates the state from the runtime's sandboxes and containers of this pod. `ended_count` is the number of
     /// operations that had ended when the listing began. Returns false if the listing was too old.
     pub(super) fn observe(
         &mut self,
-        performed: u64,
+        ended_count: u64,
         sandboxes: Vec<SandboxRecord>,
         containers: Vec<ContainerRecord>,
         now: Duration,
         wall: Timestamp,
     ) -> bool {
-        if performed < self.last_performed {
+        if ended_count < self.last_ended_count {
             return false;
         }
         self.needs_inventory = false;
@@ -350,7 +353,7 @@ impl PodMachine {
     }
 
     fn observe_sandboxes(&mut self, mut sandboxes: Vec<SandboxRecord>) {
-        let is_starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
+        let is_starting = |entry: &InFlight| matches!(entry, InFlight::Sandbox(..));
         if self.in_flight.values().any(is_starting) {
             return;
         }
@@ -372,8 +375,8 @@ impl PodMachine {
         now: Duration,
         wall: Timestamp,
     ) {
-        let present: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
-        self.stale_containers.retain(|id| present.contains(id));
+        let present_ids: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
+        self.stale_containers.retain(|id| present_ids.contains(id));
         containers.sort_by_key(|container| container.attempt);
         let starting: BTreeSet<String> =
             self.starting_containers().map(ToOwned::to_owned).collect();
@@ -384,15 +387,15 @@ impl PodMachine {
             let slot = self.slots.entry(container.name.clone()).or_default();
             let is_older = |i: &Instance| container.attempt < i.attempt && container.id != i.id;
             if slot.current.as_ref().is_some_and(is_older) {
-                let is_last = slot.last.as_ref().is_none_or(|l| l.id == container.id);
-                if is_last {
-                    slot.last = Some(container.into());
+                let is_previous = slot.previous.as_ref().is_none_or(|p| p.id == container.id);
+                if is_previous {
+                    slot.previous = Some(container.into());
                 } else {
                     self.stale_containers.insert(container.id);
                 }
                 continue;
             }
-            if let Some(old) = slot.on_seen(container.into(), now) {
+            if let Some(old) = slot.on_observed(container.into(), now) {
                 self.stale_containers.insert(old.id);
             }
         }
@@ -400,7 +403,7 @@ impl PodMachine {
             let is_lost = slot
                 .current
                 .as_ref()
-                .is_some_and(|c| !present.contains(&c.id));
+                .is_some_and(|c| !present_ids.contains(&c.id));
             if is_lost && !starting.contains(name) {
                 slot.on_vanished(now, wall);
             }
@@ -446,35 +449,35 @@ impl PodMachine {
     }
 
     fn starting_containers(&self) -> impl Iterator<Item = &str> {
-        self.in_flight.values().filter_map(|flight| match flight {
+        self.in_flight.values().filter_map(|entry| match entry {
             InFlight::Start(spec) => Some(spec.name.as_str()),
             _ => None,
         })
     }
 
-    /// An operation of this pod has ended. `performed` counts all outcomes, this one included. Returns whether the
-    /// runtime must be listed before the pod can go on.
+    /// An operation of this pod has ended. `ended_count` counts the ended operations of all pods, including this one.
+    /// Returns whether the pod needs a new inventory before it can continue.
     pub(super) fn on_performed(
         &mut self,
         ticket: u64,
-        performed: u64,
+        ended_count: u64,
         outcome: Outcome,
         now: Duration,
         wall: Timestamp,
     ) -> bool {
-        let Some(flight) = self.in_flight.remove(&ticket) else {
+        let Some(entry) = self.in_flight.remove(&ticket) else {
             return false;
         };
         if outcome == Outcome::Withheld {
             return false;
         }
-        self.last_performed = performed;
+        self.last_ended_count = ended_count;
         if let Outcome::Failed { failure, message } = outcome {
-            self.on_failed(flight, failure, message, now, wall);
+            self.on_failed(entry, failure, message, now, wall);
             return true;
         }
         let mut should_relist = false;
-        match (flight, outcome) {
+        match (entry, outcome) {
             (InFlight::Volumes(hash), _) => {
                 self.volumes_hash = Some(hash);
                 self.last_error = None;
@@ -508,11 +511,11 @@ impl PodMachine {
                 self.needs_inventory = true;
                 should_relist = true;
             }
-            (InFlight::Remove(id), _) => self.on_removed(&id),
+            (InFlight::RemoveContainer(id), _) => self.on_removed(&id),
             (InFlight::RemovePod, _) => self.gone = !self.finish_freeing_disk(),
             (InFlight::Hook(name, id), _) => self.on_hook_ended(&name, &id, None),
             (InFlight::Resize(name, id, limits), _) => self.on_resized(&name, &id, limits),
-            (flight, outcome) => panic!("{flight:?} cannot end as {outcome:?}"),
+            (entry, outcome) => panic!("{entry:?} cannot end as {outcome:?}"),
         }
         should_relist
     }
@@ -555,20 +558,20 @@ impl PodMachine {
         for slot in self.slots.values_mut() {
             slot.current
                 .take_if(|c| c.id == id && c.state == ContainerState::Created);
-            let both = [slot.current.as_ref(), slot.last.as_ref()];
-            if both.into_iter().flatten().any(|c| c.id == id) {
+            let instances = [slot.current.as_ref(), slot.previous.as_ref()];
+            if instances.into_iter().flatten().any(|c| c.id == id) {
                 // The container stays in the pod's status, although the runtime has removed it.
                 self.removed_containers.insert(id.to_owned());
             }
         }
     }
 
-    fn perform(&mut self, flight: InFlight, operation: Operation, step: &mut StepContext<'_>) {
+    fn perform(&mut self, entry: InFlight, operation: Operation, step: &mut StepContext<'_>) {
         *step.last_ticket += 1;
         let ticket = *step.last_ticket;
         step.render_limiter
             .track(ticket, &self.pod.uid, operation.bytes());
-        self.in_flight.insert(ticket, flight);
+        self.in_flight.insert(ticket, entry);
         step.actions.push(Action::Perform {
             ticket,
             uid: self.pod.uid.clone(),

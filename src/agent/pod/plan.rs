@@ -1,6 +1,6 @@
 //! Decides the next operations of a pod by comparing its wanted definition with its state.
 //!
-//! [`PodMachine::plan`] runs after every input. It never starts an operation that is already in flight, so calling it
+//! [`PodState::plan`] runs after every input. It never starts an operation that is already in flight, so calling it
 //! again changes nothing. Probes and hooks are planned in `watch.rs`.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,14 +13,14 @@ use super::super::operation::Operation;
 use super::super::render;
 use super::super::types::{Assignment, ContainerState, GRACE_DEFAULT, Volume};
 use super::slot::{Slot, Waiting};
-use super::{FilesState, InFlight, PodMachine, StepContext, TerminalPhase};
+use super::{FilesState, InFlight, PodState, StepContext, TerminalPhase};
 
 /// How many graceful stops may be in flight for one container at the same time.
 const STOPS_MAX: usize = 2;
 /// The grace period of an evicted pod (the kubelet's `immediateEvictionGracePeriodSeconds`).
 const GRACE_EVICTED: Duration = Duration::from_secs(1);
 
-impl PodMachine {
+impl PodState {
     /// Starts all operations that are due. `may_kill` is true once the leader has sent its full set of pods. Only then
     /// may a pod be stopped for being unwanted.
     pub(crate) fn plan(&mut self, may_kill: bool, step: &mut StepContext<'_>) {
@@ -30,7 +30,7 @@ impl PodMachine {
         }
         self.plan_probes(step);
         if self.has_exclusive_lease(step) {
-            self.trusted = true;
+            self.ran_nowhere_else = true;
         } else {
             self.kill_unleased(step);
         }
@@ -62,13 +62,14 @@ impl PodMachine {
 
     /// Starts a deleted pod again if the leader sends the pod without a deletion timestamp. This only happens when the
     /// cluster has begun a new epoch from a state older than the deletion. The pod's containers are treated as lost.
+    /// Returns whether the pod was started again.
     fn restart_if_undeleted(&mut self, step: &StepContext<'_>) -> bool {
-        let deleted = self.is_deleted();
-        let Some(assignment) = self.desired.take_if(|_| !deleted) else {
+        let is_deleted = self.is_deleted();
+        let Some(assignment) = self.desired.take_if(|_| !is_deleted) else {
             return false;
         };
         *self = Self {
-            last_performed: self.last_performed,
+            last_ended_count: self.last_ended_count,
             leased_until: self.leased_until,
             reads: std::mem::take(&mut self.reads),
             hashes: std::mem::take(&mut self.hashes),
@@ -113,11 +114,11 @@ impl PodMachine {
         if self.has_main_started(assignment) {
             return None;
         }
-        let failed = |init: &Container| {
+        let has_failed_finally = |init: &Container| {
             let code = self.slot(&init.name).and_then(Slot::effective_exit_code);
             code.is_some_and(|code| code != 0 && !should_restart(assignment, code, init, true))
         };
-        let has_failed = render::init_containers(assignment).any(failed);
+        let has_failed = render::init_containers(assignment).any(has_failed_finally);
         has_failed.then_some(TerminalPhase {
             phase: "Failed",
             reason: None,
@@ -141,6 +142,7 @@ impl PodMachine {
         })
     }
 
+    /// Removes the sandboxes and containers that newer ones have replaced.
     fn remove_stale(&mut self, step: &mut StepContext<'_>) {
         if !self.runtime_backoff.is_over(step.now) {
             return;
@@ -154,21 +156,21 @@ impl PodMachine {
     }
 
     pub(super) fn remove_sandbox(&mut self, id: String, step: &mut StepContext<'_>) {
-        let flight = InFlight::RemoveSandbox(id.clone());
-        if !self.is_in_flight(&flight) {
-            self.perform(flight, Operation::RemoveSandbox { id }, step);
+        let entry = InFlight::RemoveSandbox(id.clone());
+        if !self.is_in_flight(&entry) {
+            self.perform(entry, Operation::RemoveSandbox { id }, step);
         }
     }
 
     fn remove_container(&mut self, id: String, step: &mut StepContext<'_>) {
-        let flight = InFlight::Remove(id.clone());
-        if !self.is_in_flight(&flight) {
-            self.perform(flight, Operation::RemoveContainer { id }, step);
+        let entry = InFlight::RemoveContainer(id.clone());
+        if !self.is_in_flight(&entry) {
+            self.perform(entry, Operation::RemoveContainer { id }, step);
         }
     }
 
-    pub(super) fn is_in_flight(&self, flight: &InFlight) -> bool {
-        self.in_flight.values().any(|other| other == flight)
+    pub(super) fn is_in_flight(&self, entry: &InFlight) -> bool {
+        self.in_flight.values().any(|other| other == entry)
     }
 
     /// Stops all containers, sidecars last. A pod that is deleted or unwanted is then removed completely.
@@ -191,7 +193,7 @@ impl PodMachine {
             self.stop(id, grace, assignment, step);
         }
         let is_start =
-            |flight: &InFlight| matches!(flight, InFlight::Start(_) | InFlight::Sandbox(..));
+            |entry: &InFlight| matches!(entry, InFlight::Start(_) | InFlight::Sandbox(..));
         let is_busy = self.in_flight.values().any(is_start);
         if !to_stop.is_empty() || is_busy || !self.runtime_backoff.is_over(step.now) {
             return;
@@ -200,19 +202,20 @@ impl PodMachine {
             self.remove_sandbox(sandbox.id.clone(), step);
             return;
         }
-        // An unwanted pod can always be removed from this node. Removing a deleted pod also tells the leader that the
-        // pod runs on no node at all, so this needs an exclusive lease.
+        // An unwanted pod can always be removed from this node. The removal of a deleted pod also tells the leader that
+        // the pod runs on no node at all. For a unique pod, this node can only know that if it has an exclusive lease
+        // (see `unique.rs`).
         let should_remove = assignment.is_none_or(|a| {
             a.pod.metadata.deletion_timestamp.is_some() && self.has_exclusive_lease(step)
         });
-        if should_remove || self.files == FilesState::ToRemove {
+        if should_remove || self.files_state == FilesState::ToRemove {
             self.remove_from_runtime(step);
         }
     }
 
     fn remove_from_runtime(&mut self, step: &mut StepContext<'_>) {
         let slots = self.all_slots();
-        let instances = slots.flat_map(|slot| [slot.current.as_ref(), slot.last.as_ref()]);
+        let instances = slots.flat_map(|slot| [slot.current.as_ref(), slot.previous.as_ref()]);
         let ids: Vec<String> = instances
             .flatten()
             .map(|instance| instance.id.clone())
@@ -252,7 +255,7 @@ impl PodMachine {
         })
     }
 
-    /// Stops a container. If a stop is already in flight, a second one is only started if it sends SIGKILL earlier.
+    /// Stops a container. If a stop is already in flight, another stop begins only if it would send SIGKILL earlier.
     pub(super) fn stop(
         &mut self,
         id: &str,
@@ -261,10 +264,9 @@ impl PodMachine {
         step: &mut StepContext<'_>,
     ) {
         let kill_at = step.now + grace;
-        let is_stop =
-            |flight: &&InFlight| matches!(flight, InFlight::Stop(other, _) if other == id);
+        let is_stop = |entry: &&InFlight| matches!(entry, InFlight::Stop(other, _) if other == id);
         let kills_early_enough =
-            |flight: &InFlight| matches!(flight, InFlight::Stop(_, at) if *at <= kill_at);
+            |entry: &InFlight| matches!(entry, InFlight::Stop(_, at) if *at <= kill_at);
         let mut stops = self.in_flight.values().filter(is_stop);
         let is_first = stops.clone().next().is_none();
         // A client may shorten the grace period many times. After `STOPS_MAX` stops, only an immediate kill is added.
@@ -277,7 +279,7 @@ impl PodMachine {
         let operation = Operation::StopContainer {
             id: id.to_owned(),
             grace,
-            hook: self.pre_stop(id, assignment, step.node),
+            hook: self.pre_stop_check(id, assignment, step.node),
         };
         self.perform(InFlight::Stop(id.to_owned(), kill_at), operation, step);
     }
@@ -293,13 +295,13 @@ impl PodMachine {
         self.run_ephemeral(assignment, step);
         let has_main_started = self.has_main_started(assignment);
         for init in render::init_containers(assignment) {
-            let sidecar = render::is_sidecar(init);
-            if !sidecar && (has_main_started || self.has_succeeded(&init.name)) {
+            let is_sidecar = render::is_sidecar(init);
+            if !is_sidecar && (has_main_started || self.has_succeeded(&init.name)) {
                 continue;
             }
             self.ensure_container(assignment, init, true, step);
             let is_started = self.slot(&init.name).is_some_and(Slot::is_started);
-            let may_continue = has_main_started || (sidecar && is_started);
+            let may_continue = has_main_started || (is_sidecar && is_started);
             if !may_continue {
                 return;
             }
@@ -333,20 +335,20 @@ impl PodMachine {
         current.sandbox_id == sandbox.id && current.exit().is_some_and(|exit| exit.code == 0)
     }
 
-    /// Whether the volumes have been written at least once. Renders them again if their inputs may have changed.
+    /// Renders and writes the volumes if their inputs may have changed. Returns whether they were ever written.
     fn ensure_volumes(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
-        let is_writing = |flight: &InFlight| matches!(flight, InFlight::Volumes(_));
+        let is_writing = |entry: &InFlight| matches!(entry, InFlight::Volumes(_));
         let should_render = self.volumes_dirty && !self.in_flight.values().any(is_writing);
         if should_render && step.render_limiter.may_render(&self.pod.uid) {
             let context = self.context(assignment, step.node);
-            // Render only once per change: a large pod that is rendered at each step would keep the node busy.
+            // Render only once per change. Rendering a large pod at each step would keep the node busy.
             let (rendered, bytes) = render::volumes(&context);
             step.render_limiter.on_rendered(bytes);
             self.volumes_dirty = false;
             match rendered {
                 Ok(volumes) => {
                     self.last_error = None;
-                    let hash = hash_of(&volumes);
+                    let hash = hash_volumes(&volumes);
                     if volumes.is_empty() {
                         self.volumes_hash = Some(hash);
                     } else if self.volumes_hash != Some(hash) {
@@ -363,20 +365,21 @@ impl PodMachine {
         self.volumes_hash.is_some()
     }
 
-    /// Whether the sandbox runs. A dead sandbox is replaced after its containers have been stopped.
+    /// Starts the sandbox if needed, and returns whether it runs. A dead sandbox is replaced after its containers have
+    /// been stopped.
     fn ensure_sandbox(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
-        let is_starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
+        let is_starting = |entry: &InFlight| matches!(entry, InFlight::Sandbox(..));
         if self.in_flight.values().any(is_starting) {
             return false;
         }
         let running_sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
         let running_sandbox = running_sandbox.map(|sandbox| sandbox.id.clone());
-        let ids_without_sandbox = self.all_slots().filter_map(|slot| {
+        let orphaned_ids = self.all_slots().filter_map(|slot| {
             let current = slot.current.as_ref().filter(|c| c.is_running())?;
             (running_sandbox.as_ref() != Some(&current.sandbox_id)).then(|| current.id.clone())
         });
-        let ids_without_sandbox: Vec<String> = ids_without_sandbox.collect();
-        for id in &ids_without_sandbox {
+        let orphaned_ids: Vec<String> = orphaned_ids.collect();
+        for id in &orphaned_ids {
             self.stop(
                 id,
                 self.grace_period(Some(assignment)),
@@ -384,14 +387,14 @@ impl PodMachine {
                 step,
             );
         }
-        if !ids_without_sandbox.is_empty() {
+        if !orphaned_ids.is_empty() {
             return false;
         }
         if running_sandbox.is_some() {
             return true;
         }
-        if let Some(dead) = &self.sandbox {
-            self.remove_sandbox(dead.id.clone(), step);
+        if let Some(dead_sandbox) = &self.sandbox {
+            self.remove_sandbox(dead_sandbox.id.clone(), step);
             return false;
         }
         if self.volumes_hash.is_none() {
@@ -404,8 +407,8 @@ impl PodMachine {
             return false;
         }
         let spec = render::sandbox(&context, &self.pod, attempt);
-        let flight = InFlight::Sandbox(attempt, spec.grace_seconds);
-        self.perform(flight, Operation::StartSandbox(spec), step);
+        let entry = InFlight::Sandbox(attempt, spec.grace_seconds);
+        self.perform(entry, Operation::StartSandbox(spec), step);
         false
     }
 
@@ -414,7 +417,7 @@ impl PodMachine {
         &mut self,
         assignment: &Assignment,
         container: &Container,
-        init: bool,
+        is_init: bool,
         step: &mut StepContext<'_>,
     ) -> bool {
         if self
@@ -425,11 +428,11 @@ impl PodMachine {
         }
         let slot = self.slots.entry(container.name.clone()).or_default();
         if let Some(current) = &slot.current {
-            let changed = self.hashes.get(&container.name) != Some(&current.spec_hash);
+            let has_changed = self.hashes.get(&container.name) != Some(&current.spec_hash);
             let sandbox = self.sandbox.as_ref().map(|sandbox| &sandbox.id);
             let is_in_old_sandbox = sandbox != Some(&current.sandbox_id);
             match &current.state {
-                ContainerState::Running { .. } if changed => {
+                ContainerState::Running { .. } if has_changed => {
                     let id = current.id.clone();
                     let grace_period = self.grace_period(Some(assignment));
                     self.stop(&id, grace_period, Some(assignment), step);
@@ -446,9 +449,9 @@ impl PodMachine {
                 ContainerState::Exited(exit) => {
                     // An init container runs once in each sandbox. A container whose definition has changed runs
                     // again, regardless of the restart policy.
-                    let must_run_again = changed || (init && is_in_old_sandbox);
+                    let must_run_again = has_changed || (is_init && is_in_old_sandbox);
                     let code = slot.effective_exit_code().unwrap_or(exit.code);
-                    if !must_run_again && !should_restart(assignment, code, container, init) {
+                    if !must_run_again && !should_restart(assignment, code, container, is_init) {
                         return true;
                     }
                     if !must_run_again && !slot.restart_backoff.is_over(step.now) {
@@ -504,8 +507,8 @@ impl PodMachine {
                 };
                 spec.beside = target_id;
                 let spec = Box::new(spec);
-                let flight = InFlight::Start(spec.clone());
-                self.perform(flight, Operation::StartContainer(spec), step);
+                let entry = InFlight::Start(spec.clone());
+                self.perform(entry, Operation::StartContainer(spec), step);
             }
             Err(error) => {
                 let slot = self.slots.entry(container.name.clone()).or_default();
@@ -526,7 +529,7 @@ fn has_post_start(container: &Container) -> bool {
 }
 
 /// A hash that changes when the volumes change. Only comparable within this process.
-fn hash_of(volumes: &[Volume]) -> u64 {
+fn hash_volumes(volumes: &[Volume]) -> u64 {
     let mut hasher = DefaultHasher::new();
     volumes.hash(&mut hasher);
     hasher.finish()
@@ -537,15 +540,15 @@ pub(crate) fn should_restart(
     assignment: &Assignment,
     code: i32,
     container: &Container,
-    init: bool,
+    is_init: bool,
 ) -> bool {
     let spec = assignment.pod.spec.as_ref();
     let policy = spec.and_then(|spec| spec.restart_policy.as_deref());
     match policy.unwrap_or("Always") {
-        _ if init && render::is_sidecar(container) => true,
+        _ if is_init && render::is_sidecar(container) => true,
         "Never" => false,
         "OnFailure" => code != 0,
-        _ => !init || code != 0,
+        _ => !is_init || code != 0,
     }
 }
 

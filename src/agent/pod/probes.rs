@@ -4,7 +4,7 @@
 //! There are two differences from the kubelet:
 //! - The first probe begins as soon as the initial delay has passed. The kubelet may begin up to one period later.
 //! - Until a container is ready for the first time, a failed readiness probe is repeated after 1, 2, 4 … seconds, up to
-//!   the probe's period. A rollout therefore does not wait for a whole period.
+//!   the probe's period. So a rollout does not have to wait a whole period for each new container.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Probe};
 use super::super::checks::{ProbeKind, Verdict};
 use super::super::render::fingerprint;
 
-/// A probe's period if it has none (Kubernetes' default).
+/// The period of a probe that sets no `periodSeconds` (Kubernetes' default).
 const PERIOD_DEFAULT: Duration = Duration::from_secs(10);
 /// How far ahead probes are planned: one tick of the agent. Planning ahead lets probes begin between two ticks.
 const PLANNING_HORIZON: Duration = Duration::from_secs(1);
@@ -26,12 +26,13 @@ struct ProbeState {
     due: Duration,
     /// The probe was started, and its result has not arrived.
     in_flight: bool,
-    /// Whether its last run succeeded. `streak` counts how often that result came in a row.
+    /// Whether the probe's last run succeeded.
     passed: bool,
+    /// How many runs in a row have had the result `passed`.
     streak: u32,
 }
 
-/// The probes of a container's current run.
+/// Tracks the probes of one start of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -40,6 +41,7 @@ struct ProbeState {
 pub(crate) struct ProbeTracker {
     /// The runtime's id of the container.
     pub(crate) id: String,
+    /// Indexed by [`ProbeKind`].
     states: [ProbeState; 3],
     /// The container's startup probe has succeeded, or the container has no startup probe.
     pub(crate) started: bool,
@@ -63,7 +65,7 @@ pub(crate) enum Fault {
 }
 
 /// The container's definition of a probe.
-pub(crate) fn probe(container: &Container, kind: ProbeKind) -> Option<&Probe> {
+pub(crate) fn probe_spec(container: &Container, kind: ProbeKind) -> Option<&Probe> {
     match kind {
         ProbeKind::Startup => container.startup_probe.as_ref(),
         ProbeKind::Liveness => container.liveness_probe.as_ref(),
@@ -71,13 +73,13 @@ pub(crate) fn probe(container: &Container, kind: ProbeKind) -> Option<&Probe> {
     }
 }
 
-fn seconds(number: Option<i32>) -> Option<Duration> {
+fn positive_seconds(number: Option<i32>) -> Option<Duration> {
     let number = u64::try_from(number?).ok().filter(|number| *number > 0);
     number.map(Duration::from_secs)
 }
 
 fn period(probe: &Probe) -> Duration {
-    seconds(probe.period_seconds).unwrap_or(PERIOD_DEFAULT)
+    positive_seconds(probe.period_seconds).unwrap_or(PERIOD_DEFAULT)
 }
 
 fn is_running(status: &ContainerStatus) -> bool {
@@ -85,15 +87,15 @@ fn is_running(status: &ContainerStatus) -> bool {
     state.is_some_and(|state| state.running.is_some())
 }
 
-fn threshold(number: Option<i32>, default: u32) -> u32 {
+fn threshold_or_default(number: Option<i32>, default: u32) -> u32 {
     let number = number.and_then(|number| u32::try_from(number).ok());
     number.filter(|number| *number > 0).unwrap_or(default)
 }
 
 impl ProbeTracker {
-    /// Begins to track a container that started at `started_at`. `stored_status` is its status in the store.
-    /// If that status has the same container id, an earlier agent has already probed the container. The tracker then
-    /// takes over the stored readiness.
+    /// Begins to track a container that started at `started_at`. `stored_status` is the container's status in the
+    /// store. If that status has the same container id, the agent has already probed the container before the agent
+    /// restarted. The tracker then takes over the stored readiness.
     pub(crate) fn new(
         id: &str,
         container: &Container,
@@ -112,10 +114,10 @@ impl ProbeTracker {
         let age = wall.duration_since(started_at);
         let age = Duration::try_from(age).unwrap_or_default();
         let probe_state = |kind| {
-            let Some(probe) = probe(container, kind) else {
+            let Some(probe) = probe_spec(container, kind) else {
                 return ProbeState::default();
             };
-            let delay = seconds(probe.initial_delay_seconds).unwrap_or_default();
+            let delay = positive_seconds(probe.initial_delay_seconds).unwrap_or_default();
             // Without jitter, the probes of all containers would be due at once after a restart of the agent.
             let jitter = if stored_status.is_some() {
                 period(probe).mul_f64(jitter_fraction(id, kind))
@@ -171,7 +173,7 @@ impl ProbeTracker {
             if is_disabled
                 || probe_state.in_flight
                 || probe_state.due > now + PLANNING_HORIZON
-                || probe(container, kind).is_none()
+                || probe_spec(container, kind).is_none()
             {
                 continue;
             }
@@ -190,7 +192,7 @@ impl ProbeTracker {
         verdict: &Verdict,
         now: Duration,
     ) -> Option<u32> {
-        let probe = probe(container, kind)?;
+        let probe = probe_spec(container, kind)?;
         let probe_state = &mut self.states[kind as usize];
         probe_state.in_flight = false;
         probe_state.due = (probe_state.due + period(probe)).max(now);
@@ -211,9 +213,9 @@ impl ProbeTracker {
             probe_state.due = probe_state.due.min(now + retry_delay);
         }
         let required_streak = if passed {
-            threshold(probe.success_threshold, 1)
+            threshold_or_default(probe.success_threshold, 1)
         } else {
-            threshold(probe.failure_threshold, 3)
+            threshold_or_default(probe.failure_threshold, 3)
         };
         if streak >= required_streak {
             match (kind, passed) {
@@ -235,9 +237,10 @@ impl ProbeTracker {
     }
 }
 
-/// A number from 0 to 1 that differs between probes, and is stable for each probe.
+/// A number from 0 to 1 that differs between probes, and is always the same for one probe.
 fn jitter_fraction(id: &str, kind: ProbeKind) -> f64 {
     let hash = fingerprint(&(id, kind.name()));
+    // Keep the top 53 bits of the hash, because an `f64` has 53 bits of precision.
     (hash >> 11) as f64 / (1_u64 << 53) as f64
 }
 

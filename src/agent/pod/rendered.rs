@@ -1,7 +1,7 @@
 //! Limits how much is rendered. *Rendering* turns a pod's definition into container specs and volume files.
 //!
-//! The limits have two reasons. Rendered data stays in memory until the runtime has taken it. Also, rendering blocks
-//! the node's only thread.
+//! There are two reasons for the limits. Rendered data stays in memory until the runtime has used it. Also, rendering
+//! blocks the node's only thread.
 
 use std::collections::BTreeMap;
 
@@ -12,39 +12,40 @@ use super::super::types::Uid;
 /// each pod.
 #[derive(Debug, Default)]
 pub(crate) struct RenderLimiter {
-    /// The pod and the bytes of each operation in flight, by ticket.
+    /// The pod and the rendered bytes of each operation in flight, by ticket (the id of an operation).
     by_ticket: BTreeMap<u64, (Uid, usize)>,
     total_bytes: usize,
     by_pod: BTreeMap<Uid, usize>,
     /// Bytes rendered since the last tick. Failed renderings count too, because they also take time.
     bytes_since_tick: usize,
     /// Something was not rendered in this step because `bytes_since_tick` has reached its limit.
-    deferred: bool,
+    has_deferred: bool,
 }
 
 impl RenderLimiter {
-    /// Called when the agent begins a step. Only a tick resets `bytes_since_tick`. Other inputs must not reset it,
-    /// because the outcomes of many operations may arrive together, and Raft cannot run between those steps.
+    /// Called when the agent begins a step. Only a tick resets `bytes_since_tick`. Other inputs must not reset the
+    /// counter: the outcomes of many operations may arrive together, and the agent then runs one step for each outcome
+    /// without letting Raft run in between.
     pub(crate) fn begin_step(&mut self, is_tick: bool) {
-        self.deferred = false;
+        self.has_deferred = false;
         if is_tick {
             self.bytes_since_tick = 0;
         }
     }
 
-    /// Whether another tick should follow soon to render the rest.
+    /// Whether another tick should follow soon to render what was deferred.
     pub(crate) fn has_deferred(&self) -> bool {
-        self.deferred
+        self.has_deferred
     }
 
-    /// Whether more of this pod may be rendered now. If not, a later step asks again.
+    /// Whether more of this pod may be rendered now. If not, the caller tries again in a later step.
     pub(super) fn may_render(&mut self, uid: &str) -> bool {
         let pod_bytes = self.by_pod.get(uid).copied().unwrap_or_default();
         if self.total_bytes >= RENDERED_BYTES_MAX || pod_bytes >= POD_RENDERED_BYTES_MAX {
             return false;
         }
         let may_render = self.bytes_since_tick < STEP_BYTES_MAX;
-        self.deferred |= !may_render;
+        self.has_deferred |= !may_render;
         may_render
     }
 
@@ -53,13 +54,16 @@ impl RenderLimiter {
         self.bytes_since_tick += bytes;
     }
 
-    /// Counts `bytes` for an operation until it ends.
+    /// Counts `bytes` as held in memory until the operation with this ticket ends.
     pub(super) fn track(&mut self, ticket: u64, uid: &Uid, bytes: usize) {
         if bytes == 0 {
             return;
         }
-        let before = self.by_ticket.insert(ticket, (uid.clone(), bytes));
-        assert!(before.is_none(), "a ticket should be used only once");
+        let previous_entry = self.by_ticket.insert(ticket, (uid.clone(), bytes));
+        assert!(
+            previous_entry.is_none(),
+            "a ticket should be used only once"
+        );
         self.total_bytes += bytes;
         *self.by_pod.entry(uid.clone()).or_default() += bytes;
     }

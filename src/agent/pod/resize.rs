@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Container;
 use super::super::operation::Operation;
 use super::super::render::{self, NodeInfo};
 use super::super::types::{Assignment, Limits};
-use super::{InFlight, Instance, PodMachine, StepContext};
+use super::{InFlight, Instance, PodState, StepContext};
 use crate::resource::cache::pods::{Requests, pod_level_resources, requests};
 
 /// Why a resize is deferred or infeasible.
@@ -18,7 +18,7 @@ pub(crate) struct PostponedResize {
     pub(crate) message: String,
 }
 
-impl PodMachine {
+impl PodState {
     /// The pod's requests, if they exceed its allocation.
     pub(crate) fn pending_increase(&self) -> Option<Requests> {
         let allocated = self.allocated?;
@@ -33,23 +33,23 @@ impl PodMachine {
         self.allocated.unwrap_or_default()
     }
 
-    /// Allocates the pod's requests if they fit on the node next to `others`, the allocation of all other pods.
-    pub(crate) fn try_allocate(&mut self, others: Requests, node: &NodeInfo) {
+    /// Allocates the pod's requests if they fit on the node. `allocated_to_others` is the total of all other pods.
+    pub(crate) fn try_allocate(&mut self, allocated_to_others: Requests, node: &NodeInfo) {
         if let Some(wanted) = self.pending_increase() {
-            self.set_allocation(check_fit(wanted, others, node));
+            self.allocate_or_postpone(reason_to_postpone(wanted, allocated_to_others, node));
         }
     }
 
-    fn set_allocation(&mut self, refusal: Option<PostponedResize>) {
+    fn allocate_or_postpone(&mut self, refusal: Option<PostponedResize>) {
         if refusal.is_none() {
             self.allocated = self.requested;
         }
         self.postponed_resize = refusal;
     }
 
-    /// Computes the total requests of a new definition. The first definition is allocated without a check, because the
-    /// scheduler has already checked that the pod fits. The exception is a pod whose resize was pending when this agent
-    /// started: that pod is checked again.
+    /// Computes the total requests of a new definition of the pod. The requests of the first definition are allocated
+    /// without a check, because the scheduler has already checked that the pod fits. The exception is a pod whose
+    /// resize was pending when this agent started: that pod is checked again.
     pub(super) fn update_requests(&mut self, assignment: &Assignment) {
         self.requested = requests(&assignment.pod).ok();
         let spec = assignment.pod.spec.as_ref();
@@ -67,7 +67,7 @@ impl PodMachine {
             };
         }
         if self.pending_increase().is_none() {
-            self.set_allocation(None);
+            self.allocate_or_postpone(None);
         }
     }
 
@@ -81,14 +81,13 @@ impl PodMachine {
         let Some(limits) = self.pending_limits(current, container) else {
             return;
         };
-        let is_resizing =
-            |flight: &InFlight| matches!(flight, InFlight::Resize(_, id, _) if *id == current.id);
+        let is_resizing = |in_flight: &InFlight| matches!(in_flight, InFlight::Resize(_, id, _) if *id == current.id);
         if !slot.resize_backoff.is_over(step.now) || self.in_flight.values().any(is_resizing) {
             return;
         }
         let id = current.id.clone();
-        let flight = InFlight::Resize(container.name.clone(), id.clone(), limits);
-        self.perform(flight, Operation::ResizeContainer { id, limits }, step);
+        let in_flight = InFlight::Resize(container.name.clone(), id.clone(), limits);
+        self.perform(in_flight, Operation::ResizeContainer { id, limits }, step);
     }
 
     /// The new limits for a running container; `None` if its limits are up to date, or if the resize does not fit on
@@ -107,7 +106,7 @@ impl PodMachine {
         )
         .ok()?;
         // After a restart of the agent, the runtime may not report a container's limits. A resize cannot remove limits.
-        // So if the definition has no limits, the running container has no limits either.
+        // So if the definition has no limits, assume that the running container has none either.
         let actual = current.limits.or_else(|| {
             render::limits(None, None)
                 .ok()
@@ -135,8 +134,13 @@ impl PodMachine {
     }
 }
 
-/// Why the requests do not fit on the node next to the other pods; `None` if they fit. The messages are the kubelet's.
-fn check_fit(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<PostponedResize> {
+/// Why `wanted` does not fit on the node in addition to `used`; `None` if it fits. The messages are the same as in the
+/// kubelet.
+fn reason_to_postpone(
+    wanted: Requests,
+    used: Requests,
+    node: &NodeInfo,
+) -> Option<PostponedResize> {
     let amounts = [
         ("cpu", wanted.cpu_millis, used.cpu_millis, node.cpu_millis),
         (

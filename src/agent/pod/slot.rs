@@ -15,7 +15,7 @@ const BACKOFF_FIRST: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// If a container ran for at least this many seconds, its restart delay is reset.
 const BACKOFF_RESET_SECONDS: i64 = 600;
-/// The first delay after an error of the runtime. Such errors usually pass soon.
+/// The first delay after an error of the runtime. Such errors are usually temporary.
 const RUNTIME_BACKOFF_FIRST: Duration = Duration::from_secs(1);
 /// The longest delay after errors of the runtime.
 const RUNTIME_BACKOFF_MAX: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// For crashes and image pulls: 10 s, 20 s … 300 s.
+    /// The back-off for crashes and image pulls: 10 s, 20 s … 300 s.
     pub(crate) fn slow() -> Self {
         Self {
             first: BACKOFF_FIRST,
@@ -40,7 +40,7 @@ impl Backoff {
         }
     }
 
-    /// For errors of the runtime: 1 s … 30 s.
+    /// The back-off for errors of the runtime: 1 s … 30 s.
     pub(crate) fn quick() -> Self {
         Self {
             first: RUNTIME_BACKOFF_FIRST,
@@ -54,7 +54,7 @@ impl Backoff {
         now >= self.until
     }
 
-    /// Time left of the delay.
+    /// The time until the delay ends.
     pub(crate) fn remaining(&self, now: Duration) -> Duration {
         self.until.saturating_sub(now)
     }
@@ -148,14 +148,14 @@ impl Waiting {
     }
 }
 
-/// One container of a pod. Invariant: `last`, if any, is an earlier attempt than `current`.
+/// One container of a pod. Invariant: `previous`, if any, is an earlier attempt than `current`.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     /// The newest start.
     pub(crate) current: Option<Instance>,
     /// The previous start, which has ended. It is shown in `lastState` and by `kubectl logs --previous`.
-    pub(crate) last: Option<Instance>,
-    /// Why the next start has not happened yet.
+    pub(crate) previous: Option<Instance>,
+    /// Why the container has not been started or restarted yet.
     pub(crate) waiting: Option<Waiting>,
     /// The images for the next start that are already on the node. Maps the image's name in the pod to the image's id.
     pub(crate) images: BTreeMap<String, String>,
@@ -177,7 +177,7 @@ impl Default for Slot {
     fn default() -> Self {
         Self {
             current: None,
-            last: None,
+            previous: None,
             waiting: None,
             images: BTreeMap::new(),
             has_config_error: false,
@@ -203,33 +203,40 @@ impl Slot {
         match &self.current {
             Some(current) if current.state == ContainerState::Created => current.attempt,
             Some(current) => current.attempt + 1,
-            None => self.last.as_ref().map_or(0, |last| last.attempt + 1),
+            None => self
+                .previous
+                .as_ref()
+                .map_or(0, |previous| previous.attempt + 1),
         }
     }
 
     /// Records the state that the runtime reports for the newest start. Returns an older container to remove, if any.
-    pub(crate) fn on_seen(&mut self, mut seen: Instance, now: Duration) -> Option<Instance> {
+    pub(crate) fn on_observed(
+        &mut self,
+        mut observed: Instance,
+        now: Duration,
+    ) -> Option<Instance> {
         let was_running = self.is_running();
-        let ended = seen.exit().cloned();
-        let mut old = None;
-        let is_same = |c: &Instance| c.id == seen.id && c.attempt == seen.attempt;
-        let same = self.current.as_ref().is_some_and(is_same);
-        if same && seen.limits.is_none() {
-            seen.limits = self.current.as_ref().and_then(|current| current.limits);
+        let observed_exit = observed.exit().cloned();
+        let mut to_remove = None;
+        let matches_observed = |c: &Instance| c.id == observed.id && c.attempt == observed.attempt;
+        let is_same_start = self.current.as_ref().is_some_and(matches_observed);
+        if is_same_start && observed.limits.is_none() {
+            observed.limits = self.current.as_ref().and_then(|current| current.limits);
         }
-        if !same && let Some(before) = self.current.replace(seen.clone()) {
-            old = self.last.replace(before);
+        if !is_same_start && let Some(replaced) = self.current.replace(observed.clone()) {
+            to_remove = self.previous.replace(replaced);
         }
-        self.current = Some(seen);
-        if let Some(exit) = ended
-            && (was_running || !same)
+        self.current = Some(observed);
+        if let Some(exit) = observed_exit
+            && (was_running || !is_same_start)
         {
             self.on_ended(&exit, now);
         }
-        old
+        to_remove
     }
 
-    /// The runtime no longer has the newest container.
+    /// Called when the runtime no longer has the newest container. Marks the container as exited.
     pub(crate) fn on_vanished(&mut self, now: Duration, wall: Timestamp) {
         let Some(current) = &mut self.current else {
             return;
@@ -245,8 +252,8 @@ impl Slot {
     }
 
     fn on_ended(&mut self, exit: &Exit, now: Duration) {
-        let began = exit.started_at.unwrap_or(exit.finished_at);
-        if exit.finished_at.as_second() - began.as_second() >= BACKOFF_RESET_SECONDS {
+        let started_at = exit.started_at.unwrap_or(exit.finished_at);
+        if exit.finished_at.as_second() - started_at.as_second() >= BACKOFF_RESET_SECONDS {
             self.restart_backoff.reset();
         }
         self.restart_backoff.start_delay(now);
@@ -265,7 +272,7 @@ impl Slot {
             // The previous start was interrupted, and the runtime has removed that container.
             self.current = None;
         }
-        self.on_seen(instance, now)
+        self.on_observed(instance, now)
     }
 
     /// Restores a container's state from the pod's status, when the runtime no longer has the container. Without this,
@@ -273,23 +280,23 @@ impl Slot {
     pub(crate) fn restore_from_status(
         &mut self,
         status: &ContainerStatus,
-        hash: String,
+        spec_hash: String,
         now: Duration,
         wall: Timestamp,
     ) {
         let state = status.state.clone().unwrap_or_default();
-        let last = status.last_state.clone().unwrap_or_default();
-        let exit = if let Some(ended) = state.terminated.or(last.terminated) {
+        let last_state = status.last_state.clone().unwrap_or_default();
+        let exit = if let Some(terminated) = state.terminated.or(last_state.terminated) {
             Exit {
-                code: ended.exit_code,
+                code: terminated.exit_code,
                 // `status.rs` writes 1970-01-01 for a container that never ran.
-                started_at: ended
+                started_at: terminated
                     .started_at
                     .map(|t| t.0)
                     .filter(|t| *t != Timestamp::UNIX_EPOCH),
-                finished_at: ended.finished_at.map_or(wall, |t| t.0),
-                reason: ended.reason,
-                message: ended.message.unwrap_or_default(),
+                finished_at: terminated.finished_at.map_or(wall, |t| t.0),
+                reason: terminated.reason,
+                message: terminated.message.unwrap_or_default(),
             }
         } else if let Some(running) = state.running {
             unknown_exit(running.started_at.map(|t| t.0), wall)
@@ -301,13 +308,13 @@ impl Slot {
             id: id.rsplit_once("//").map_or(id, |(_, id)| id).to_owned(),
             attempt: u32::try_from(status.restart_count).unwrap_or_default(),
             sandbox_id: String::new(),
-            spec_hash: hash,
+            spec_hash,
             limits: None,
             image: status.image.clone(),
             image_id: status.image_id.clone(),
             state: ContainerState::Exited(exit),
         };
-        self.on_seen(instance, now);
+        self.on_observed(instance, now);
     }
 }
 

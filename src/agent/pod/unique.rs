@@ -12,16 +12,16 @@ use super::super::operation::Operation;
 use super::super::render;
 use super::super::types::Assignment;
 use super::slot::{Slot, Waiting};
-use super::{InFlight, PodMachine, StepContext};
+use super::{InFlight, PodState, StepContext};
 
 /// Delay before a kill is repeated. The delay gives the first kill time to work, and limits the load on a runtime that
 /// has problems.
 const KILL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The reason in a container's status while its pod waits for a lease.
-const NO_LEASE: &str = "WaitingForLease";
+const WAITING_FOR_LEASE: &str = "WaitingForLease";
 
-impl PodMachine {
+impl PodState {
     /// Whether the pod may run now.
     pub(crate) fn has_lease(&self, now: Duration) -> bool {
         !self.pod.unique || self.leased_until.is_some_and(|until| now < until)
@@ -33,31 +33,32 @@ impl PodMachine {
     }
 
     /// Called when the leader assigns the pod to this node. If the lease has expired, another node may have run the pod
-    /// in the meantime, so `trusted` is cleared. A `fresh` pod is always trusted: no other node can ever have run it.
-    pub(crate) fn claim(&mut self, unique: bool, fresh: bool, now: Duration) {
+    /// in the meantime, so `ran_nowhere_else` is cleared. `fresh` means that no other node can ever have run the pod. In that
+    /// case `ran_nowhere_else` is set.
+    pub(crate) fn on_assigned(&mut self, unique: bool, fresh: bool, now: Duration) {
         self.pod.unique = unique;
         let has_lease = self.has_lease(now);
         if !has_lease {
             self.leased_until = None;
         }
-        self.trusted = fresh || has_lease && self.trusted;
+        self.ran_nowhere_else = fresh || has_lease && self.ran_nowhere_else;
     }
 
     /// Whether no other node can be running the pod. Only then may this node start the pod or report it as gone.
     pub(super) fn has_exclusive_lease(&self, step: &StepContext<'_>) -> bool {
-        !self.pod.unique || self.has_lease(step.now) && (self.trusted || step.may_start)
+        !self.pod.unique || self.has_lease(step.now) && (self.ran_nowhere_else || step.may_start)
     }
 
     /// Whether a queued start may still begin: the pod has held its lease since the start was planned.
     pub(crate) fn may_still_start(&self, now: Duration) -> bool {
-        !self.pod.unique || self.has_lease(now) && self.trusted
+        !self.pod.unique || self.has_lease(now) && self.ran_nowhere_else
     }
 
-    /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, which makes any container
-    /// start in flight fail.
+    /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, so that a container that is
+    /// just being started fails to start.
     pub(super) fn kill_unleased(&mut self, step: &mut StepContext<'_>) {
         if self.leased_until.is_some() {
-            self.trusted = false;
+            self.ran_nowhere_else = false;
         }
         if self.next_kill_at > step.now {
             return;
@@ -65,8 +66,8 @@ impl PodMachine {
         let grace = Duration::ZERO;
         let ids: Vec<String> = self.running_containers().map(|(_, id)| id).collect();
         for id in ids {
-            let is_kill = |flight: &InFlight| matches!(flight, InFlight::Stop(other, at) if *other == id && *at <= step.now);
-            if self.in_flight.values().any(is_kill) {
+            let is_kill_in_flight = |entry: &InFlight| matches!(entry, InFlight::Stop(other, kill_at) if *other == id && *kill_at <= step.now);
+            if self.in_flight.values().any(is_kill_in_flight) {
                 continue;
             }
             self.next_kill_at = step.now + KILL_RETRY_DELAY;
@@ -90,17 +91,18 @@ impl PodMachine {
     /// Clears the containers' waiting reason, because the pod has its lease.
     pub(super) fn clear_lease_wait(&mut self) {
         for slot in self.slots.values_mut() {
-            slot.waiting.take_if(|waiting| waiting.reason == NO_LEASE);
+            slot.waiting
+                .take_if(|waiting| waiting.reason == WAITING_FOR_LEASE);
         }
     }
 
-    /// Sets the containers' waiting reason.
+    /// Sets the waiting reason of each container that does not run to [`WAITING_FOR_LEASE`].
     pub(super) fn wait_for_lease(&mut self, assignment: &Assignment) {
         for container in render::main_containers(assignment) {
             let slot = self.slots.entry(container.name.clone()).or_default();
             if !Slot::is_running(slot) {
                 slot.waiting = Some(Waiting {
-                    reason: NO_LEASE,
+                    reason: WAITING_FOR_LEASE,
                     message: "at most one pod of this name may run: it starts when the leader has made sure that no other node runs it"
                         .to_owned(),
                 });

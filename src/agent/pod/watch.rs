@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 
-use super::super::checks::{Check, Note, ProbeKind, Probing, Verdict};
+use super::super::checks::{Check, Note, PlannedProbe, ProbeKind, Verdict};
 use super::super::operation::{Action, Operation};
 use super::super::render::{self, Context, NodeInfo};
 use super::super::types::{Assignment, ContainerState, EXIT_CODE_UNKNOWN};
-use super::probes::{Fault, ProbeTracker, probe};
-use super::{InFlight, Instance, PodMachine, Slot, StepContext, should_restart};
+use super::probes::{Fault, ProbeTracker, probe_spec};
+use super::{InFlight, Instance, PodState, Slot, StepContext, should_restart};
 
 /// The timeout of a probe that sets no `timeoutSeconds` (Kubernetes' default).
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
-/// The longest message of an Event, in bytes (Kubernetes' `NoteLengthLimit`). A command may print 10 KB.
+/// The longest message of an Event, in bytes (Kubernetes' `NoteLengthLimit`). Messages are truncated to this length,
+/// because a probe's command may print 10 KB.
 const NOTE_BYTES_MAX: usize = 1_024;
 
-fn post_start(container: &Container) -> Option<&LifecycleHandler> {
+fn post_start_hook(container: &Container) -> Option<&LifecycleHandler> {
     container.lifecycle.as_ref()?.post_start.as_ref()
 }
 
@@ -43,13 +44,13 @@ impl Slot {
         self.is_started() && (passes_probe || container.readiness_probe.is_none())
     }
 
-    /// The exit code for the restart policy. A container that was stopped because a probe or a hook had failed counts
-    /// as failed, whatever its own exit code is.
+    /// The exit code that the restart policy is applied to. A container that was stopped because a probe or a hook had
+    /// failed counts as failed, whatever its own exit code is.
     pub(crate) fn effective_exit_code(&self) -> Option<i32> {
         let code = self.exit()?.code;
-        let has_failed = |tracker: &ProbeTracker| tracker.fault.is_some();
-        let failed = self.tracker.as_ref().is_some_and(has_failed);
-        Some(if failed && code == 0 {
+        let has_fault = |tracker: &ProbeTracker| tracker.fault.is_some();
+        let was_stopped_for_fault = self.tracker.as_ref().is_some_and(has_fault);
+        Some(if was_stopped_for_fault && code == 0 {
             EXIT_CODE_UNKNOWN
         } else {
             code
@@ -57,7 +58,7 @@ impl Slot {
     }
 }
 
-impl PodMachine {
+impl PodState {
     /// Plans the probes that begin within the next second.
     pub(super) fn plan_probes(&mut self, step: &mut StepContext<'_>) {
         let Some(assignment) = self.desired.as_ref().filter(|_| self.is_state_known) else {
@@ -102,14 +103,14 @@ impl PodMachine {
                 continue;
             };
             for (kind, at) in tracker.plan_due(container, is_terminating, step.now) {
-                let Some(probe) = probe(container, kind) else {
+                let Some(probe) = probe_spec(container, kind) else {
                     continue;
                 };
                 let timeout = probe
                     .timeout_seconds
                     .and_then(|seconds| u64::try_from(seconds).ok());
                 match render::probe(&context, container, probe) {
-                    Ok(check) => step.actions.push(Action::Probe(Box::new(Probing {
+                    Ok(check) => step.actions.push(Action::Probe(Box::new(PlannedProbe {
                         uid: self.pod.uid.clone(),
                         container: container.name.clone(),
                         id: id.clone(),
@@ -131,7 +132,7 @@ impl PodMachine {
     /// Records a probe's result. Returns whether the pod's state changed.
     pub(crate) fn on_probed(
         &mut self,
-        probing: &Probing,
+        probing: &PlannedProbe,
         verdict: &Verdict,
         now: Duration,
     ) -> bool {
@@ -148,25 +149,23 @@ impl PodMachine {
         };
         let state =
             |tracker: &ProbeTracker| (tracker.started, tracker.is_ready(container), tracker.fault);
-        let before = state(tracker);
+        let (before, fault_before) = (state(tracker), tracker.fault);
         let streak = tracker.on_probed(container, probing.kind, verdict, now);
         self.notes
             .extend(probe_note(probing.kind, verdict, streak.unwrap_or(1)));
         let after = state(tracker);
-        if before.2 != after.2 {
+        if tracker.fault != fault_before {
             let name = &container.name;
-            let init = render::is_sidecar(container);
-            let suffix = if should_restart(assignment, EXIT_CODE_UNKNOWN, container, init) {
+            let is_init = render::is_sidecar(container);
+            let suffix = if should_restart(assignment, EXIT_CODE_UNKNOWN, container, is_init) {
                 ", will be restarted"
             } else {
                 ""
             };
             let kind = probing.kind.name().to_lowercase();
-            self.notes.push((
-                false,
-                "Killing",
-                format!("Container {name} failed {kind} probe{suffix}"),
-            ));
+            let message = format!("Container {name} failed {kind} probe{suffix}");
+            let is_warning = false;
+            self.notes.push((is_warning, "Killing", message));
         }
         before != after || !self.notes.is_empty()
     }
@@ -190,7 +189,7 @@ impl PodMachine {
         let id = tracker.id.clone();
         if let Some(fault) = tracker.fault {
             let probe = match fault {
-                Fault::Probe(kind) => probe(container, kind),
+                Fault::Probe(kind) => probe_spec(container, kind),
                 Fault::PostStart => None,
             };
             let probe_grace = probe.and_then(|probe| probe.termination_grace_period_seconds);
@@ -200,15 +199,15 @@ impl PodMachine {
             self.stop(&id, grace, Some(assignment), step);
             return true;
         }
-        let Some(hook) = post_start(container).filter(|_| !tracker.post_start_done) else {
+        let Some(hook) = post_start_hook(container).filter(|_| !tracker.post_start_done) else {
             return true;
         };
-        let flight = InFlight::Hook(container.name.clone(), id.clone());
-        if !self.is_in_flight(&flight) {
+        let entry = InFlight::Hook(container.name.clone(), id.clone());
+        if !self.is_in_flight(&entry) {
             match render::hook(&self.context(assignment, step.node), container, hook) {
                 Ok(check) => {
                     let check = Box::new(check);
-                    self.perform(flight, Operation::RunHook { id, check }, step);
+                    self.perform(entry, Operation::RunHook { id, check }, step);
                 }
                 Err(reason) => self.on_hook_ended(&container.name, &id, Some(&reason)),
             }
@@ -228,13 +227,15 @@ impl PodMachine {
             Some(reason) => {
                 tracker.fault = Some(Fault::PostStart);
                 let message = format!("PostStartHook failed: {reason}");
-                self.notes.push((true, "FailedPostStartHook", message));
+                let is_warning = true;
+                self.notes
+                    .push((is_warning, "FailedPostStartHook", message));
             }
         }
     }
 
-    /// The preStop hook of a running container, if it has one.
-    pub(super) fn pre_stop(
+    /// Renders the preStop hook of a running container; `None` if the container has no such hook.
+    pub(super) fn pre_stop_check(
         &self,
         id: &str,
         assignment: Option<&Assignment>,
@@ -253,7 +254,7 @@ impl PodMachine {
         check.ok().map(Box::new)
     }
 
-    /// Turns the pending notes into actions that write Events.
+    /// Turns each pending note into an action that writes the note as a Kubernetes Event.
     pub(crate) fn emit_notes(&mut self, actions: &mut Vec<Action>) {
         for (is_warning, reason, message) in std::mem::take(&mut self.notes) {
             actions.push(Action::WriteEvent(Box::new(Note {
@@ -272,9 +273,9 @@ fn probed_containers(assignment: &Assignment) -> impl Iterator<Item = &Container
     init.chain(render::main_containers(assignment))
 }
 
-/// The Event text for a probe's result. `streak` is how often the result has come in a row. Only the first, second,
-/// fourth, eighth … failure is reported. Kubernetes has a similar limit: it counts repeated Events instead of storing
-/// each one.
+/// The note (the content of an Event) for a probe's result. `streak` is how often the result has come in a row. Only
+/// the first, second, fourth, eighth … failure is reported. Kubernetes has a similar limit: it counts repeated Events
+/// instead of storing each one.
 fn probe_note(kind: ProbeKind, verdict: &Verdict, streak: u32) -> Option<super::PendingNote> {
     let kind = kind.name();
     let (reason, text) = match verdict {
@@ -286,5 +287,8 @@ fn probe_note(kind: ProbeKind, verdict: &Verdict, streak: u32) -> Option<super::
             ("Unhealthy", text)
         }
     };
-    streak.is_power_of_two().then_some((true, reason, text))
+    let is_warning = true;
+    streak
+        .is_power_of_two()
+        .then_some((is_warning, reason, text))
 }

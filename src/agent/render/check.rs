@@ -12,9 +12,9 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::Context;
 use crate::agent::checks::{Check, HttpCheck};
 
-/// The user agent of HTTP probes, with the version of Kubernetes that is served.
-const PROBE_AGENT: &str = "kube-probe/1.33";
-const HOOK_AGENT: &str = "kube-lifecycle/1.33";
+/// The user agent of HTTP probes, with the Kubernetes version that Kagero implements.
+const PROBE_USER_AGENT: &str = "kube-probe/1.33";
+const HOOK_USER_AGENT: &str = "kube-lifecycle/1.33";
 
 /// Renders a probe, or returns why that is impossible.
 pub fn probe(context: &Context<'_>, container: &Container, probe: &Probe) -> Result<Check, String> {
@@ -22,15 +22,15 @@ pub fn probe(context: &Context<'_>, container: &Container, probe: &Probe) -> Res
         return Ok(Check::Exec(exec.command.clone().unwrap_or_default()));
     }
     if let Some(get) = &probe.http_get {
-        return http(context, container, get, PROBE_AGENT);
+        return http_check(context, container, get, PROBE_USER_AGENT);
     }
     if let Some(socket) = &probe.tcp_socket {
-        return tcp(context, container, socket);
+        return tcp_check(context, container, socket);
     }
     if let Some(grpc) = &probe.grpc {
         return Ok(Check::Grpc {
             host: pod_ip(context),
-            port: port_number(grpc.port)?,
+            port: checked_port(grpc.port)?,
             service: grpc.service.clone().unwrap_or_default(),
         });
     }
@@ -50,13 +50,13 @@ pub fn hook(
         return Ok(Check::Exec(exec.command.clone().unwrap_or_default()));
     }
     if let Some(get) = &hook.http_get {
-        return http(context, container, get, HOOK_AGENT);
+        return http_check(context, container, get, HOOK_USER_AGENT);
     }
     if let Some(sleep) = &hook.sleep {
         let seconds = u64::try_from(sleep.seconds).unwrap_or_default();
         return Ok(Check::Sleep(Duration::from_secs(seconds)));
     }
-    // Kubernetes accepts `tcpSocket` in a hook only for old manifests. Such a hook fails when it runs.
+    // Kubernetes accepts `tcpSocket` in a hook only so that old manifests stay valid. Such a hook fails when it runs.
     Err("invalid handler: only exec, httpGet and sleep can be run".to_owned())
 }
 
@@ -65,7 +65,7 @@ fn pod_ip(context: &Context<'_>) -> String {
     context.pod_ips().into_iter().next().unwrap_or_default()
 }
 
-fn tcp(
+fn tcp_check(
     context: &Context<'_>,
     container: &Container,
     socket: &TCPSocketAction,
@@ -73,11 +73,11 @@ fn tcp(
     let host = socket.host.clone().filter(|host| !host.is_empty());
     Ok(Check::Tcp {
         host: host.unwrap_or_else(|| pod_ip(context)),
-        port: port(&socket.port, container)?,
+        port: resolve_port(&socket.port, container)?,
     })
 }
 
-fn http(
+fn http_check(
     context: &Context<'_>,
     container: &Container,
     get: &HTTPGetAction,
@@ -90,7 +90,7 @@ fn http(
         Err(_) => host,
     };
     let scheme = get.scheme.as_deref().unwrap_or("HTTP").to_lowercase();
-    let port = port(&get.port, container)?;
+    let port = resolve_port(&get.port, container)?;
     let path = get.path.as_deref().unwrap_or_default();
     let slash = if path.starts_with('/') { "" } else { "/" };
     let headers = get.http_headers.iter().flatten();
@@ -104,20 +104,20 @@ fn http(
 }
 
 /// Resolves a port, which is given either as a number or as the name of one of the container's ports.
-fn port(port: &IntOrString, container: &Container) -> Result<u16, String> {
+fn resolve_port(port: &IntOrString, container: &Container) -> Result<u16, String> {
     match port {
-        IntOrString::Int(number) => port_number(*number),
+        IntOrString::Int(number) => checked_port(*number),
         IntOrString::String(name) => {
             let mut ports = container.ports.iter().flatten();
             match ports.find(|port| port.name.as_ref() == Some(name)) {
-                Some(port) => port_number(port.container_port),
+                Some(port) => checked_port(port.container_port),
                 None => name.parse().map_err(|_| format!("port {name} not found")),
             }
         }
     }
 }
 
-fn port_number(number: i32) -> Result<u16, String> {
+fn checked_port(number: i32) -> Result<u16, String> {
     let port = u16::try_from(number).ok().filter(|port| *port > 0);
     port.ok_or_else(|| format!("invalid port number: {number}"))
 }

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::super::types::{
-    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS, PodRef, PodUsers,
-    PortMapping, SandboxSpec, SharedLimits,
+    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, PodRef, PodUsers, PortMapping,
+    SandboxSpec, SharedLimits, USER_IDS_PER_POD,
 };
 use super::{ConfigError, Context, env, score, volumes};
 use crate::agent::hash::spec_hash;
@@ -21,14 +21,16 @@ use crate::resource::schema::quantity::Quantity;
 const SHARES_MIN: u64 = 2;
 /// The highest `cpu.shares` that the kernel accepts.
 const SHARES_MAX: u64 = 262_144;
+/// The `cpu.shares` for a request of one CPU.
+const SHARES_PER_CPU: u64 = 1_024;
 /// The lowest CPU quota that the kernel accepts, in microseconds.
 const QUOTA_MIN_US: u64 = 1_000;
 /// The default of `terminationMessagePath`, as in Kubernetes.
-const MESSAGE_PATH: &str = "/dev/termination-log";
+const MESSAGE_PATH_DEFAULT: &str = "/dev/termination-log";
 /// The longest host name in bytes: Linux's `HOST_NAME_MAX` minus one, as in the kubelet.
 const HOSTNAME_BYTES_MAX: usize = 63;
 
-/// The pod's init containers in order, with its sidecars (init containers that always restart).
+/// The pod's init containers in order, including its sidecars (init containers that always restart).
 pub fn init_containers(assignment: &Assignment) -> impl Iterator<Item = &Container> {
     let spec = assignment.pod.spec.as_ref();
     spec.and_then(|spec| spec.init_containers.as_ref())
@@ -42,7 +44,7 @@ pub fn main_containers(assignment: &Assignment) -> impl Iterator<Item = &Contain
     spec.into_iter().flat_map(|spec| &spec.containers)
 }
 
-/// Whether an init container is a sidecar, which runs beside the others until the pod ends.
+/// Whether an init container is a sidecar, which runs beside the main containers until the pod ends.
 pub fn is_sidecar(init: &Container) -> bool {
     init.restart_policy.as_deref() == Some("Always")
 }
@@ -124,7 +126,8 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
 }
 
 /// Whether the pod gets its own user namespace. `hostUsers` decides. If `hostUsers` is unset, the pod gets a user
-/// namespace unless it needs the host's users. This differs from Kubernetes, where such a pod never gets one.
+/// namespace unless it needs the host's users. This differs from Kubernetes, where a pod without `hostUsers` never gets
+/// a user namespace.
 fn user_namespace(spec: &PodSpec) -> PodUsers {
     match spec.host_users {
         Some(false) => PodUsers::Own,
@@ -137,12 +140,12 @@ fn user_namespace(spec: &PodSpec) -> PodUsers {
 /// its network or paths), has extra privileges, or has user or group ids that a user namespace does not map.
 fn needs_host_users(spec: &PodSpec) -> bool {
     let is_unmapped =
-        |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(POD_USERS)).contains(&id));
-    let uses_host = |security: &SecurityContext| {
+        |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(USER_IDS_PER_POD)).contains(&id));
+    let container_needs_host_users = |security: &SecurityContext| {
         let added_capabilities = security
             .capabilities
             .as_ref()
-            .and_then(|own| own.add.as_ref());
+            .and_then(|capabilities| capabilities.add.as_ref());
         security.privileged == Some(true)
             || added_capabilities.is_some_and(|added_capabilities| !added_capabilities.is_empty())
             || is_unmapped(&security.run_as_user)
@@ -162,7 +165,12 @@ fn needs_host_users(spec: &PodSpec) -> bool {
     host_flags.contains(&Some(true))
         || has_unmapped_ids
         || volumes.any(|volume| volume.host_path.is_some())
-        || containers.any(|container| container.security_context.as_ref().is_some_and(uses_host))
+        || containers.any(|container| {
+            container
+                .security_context
+                .as_ref()
+                .is_some_and(container_needs_host_users)
+        })
 }
 
 fn grace_seconds(context: &Context<'_>) -> u64 {
@@ -253,19 +261,20 @@ fn render_with_budget(
     })
 }
 
-/// Whether the container's seccomp profile, or else the pod's, is `Unconfined`.
+/// Whether the container's seccomp profile is `Unconfined`. If the container sets no profile, the pod's profile
+/// decides.
 fn is_seccomp_unconfined(context: &Context<'_>, security: &SecurityContext) -> bool {
-    let of_pod = context.spec().security_context.as_ref();
-    let of_pod = of_pod.and_then(|security| security.seccomp_profile.as_ref());
-    let profile = security.seccomp_profile.as_ref().or(of_pod);
+    let pod_security = context.spec().security_context.as_ref();
+    let pod_profile = pod_security.and_then(|security| security.seccomp_profile.as_ref());
+    let profile = security.seccomp_profile.as_ref().or(pod_profile);
     profile.is_some_and(|profile| profile.type_ == "Unconfined")
 }
 
 /// Whether a container's AppArmor profile is `Unconfined`. The first of these settings that exists decides: the
-/// container's field, the pod's older annotation for the container, the pod's field.
+/// container's field, the pod's deprecated annotation for the container, the pod's field.
 fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
     let is_unconfined = |profile: &AppArmorProfile| profile.type_ == "Unconfined";
-    let own = || {
+    let container_profile = || {
         container
             .security_context
             .as_ref()?
@@ -277,7 +286,7 @@ fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
         container.name
     );
     let annotation_setting = || Some(pod.metadata.annotations.as_ref()?.get(&key)? == "unconfined");
-    let of_pod = || {
+    let pod_profile = || {
         pod.spec
             .as_ref()?
             .security_context
@@ -285,17 +294,19 @@ fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
             .app_armor_profile
             .as_ref()
     };
-    let setting = own().map(is_unconfined).or_else(annotation_setting);
-    setting.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
+    let setting = container_profile()
+        .map(is_unconfined)
+        .or_else(annotation_setting);
+    setting.unwrap_or_else(|| pod_profile().is_some_and(is_unconfined))
 }
 
 /// The container's termination message file; `None` if a volume is mounted at its path.
 fn message_path(container: &Container) -> Option<String> {
     let path = container.termination_message_path.as_deref();
-    let path = path.unwrap_or(MESSAGE_PATH);
+    let path = path.unwrap_or(MESSAGE_PATH_DEFAULT);
     let mut mounts = container.volume_mounts.iter().flatten();
-    let is_unmounted = !path.is_empty() && mounts.all(|mount| mount.mount_path != path);
-    is_unmounted.then(|| path.to_owned())
+    let is_path_free = !path.is_empty() && mounts.all(|mount| mount.mount_path != path);
+    is_path_free.then(|| path.to_owned())
 }
 
 /// The user as `uid[:gid]` or `:gid`. The container's own settings override the pod's.
@@ -304,7 +315,7 @@ fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, 
     let user = own.run_as_user.or_else(|| pod?.run_as_user);
     let group = own.run_as_group.or_else(|| pod?.run_as_group);
     if must_run_as_non_root(context, own) && user == Some(0) {
-        return Err(ConfigError::Root);
+        return Err(ConfigError::RunsAsRoot);
     }
     Ok(match (user, group) {
         (Some(user), Some(group)) => Some(format!("{user}:{group}")),
@@ -349,10 +360,11 @@ fn convert_resources(
     let parse = |text: &ApiQuantity| Quantity::parse(&text.0);
     let cpu_limit = limit("cpu").map(parse).transpose()?.map(Quantity::millis);
     let cpu_request = request("cpu").map(parse).transpose()?;
-    let shares = cpu_request.map(Quantity::millis).or(cpu_limit).unwrap_or(0);
+    let cpu_millis = cpu_request.map(Quantity::millis).or(cpu_limit).unwrap_or(0);
     let memory = limit("memory").map(parse).transpose()?;
     Ok(SharedLimits {
-        cpu_shares: (shares.saturating_mul(1_024) / 1_000).clamp(SHARES_MIN, SHARES_MAX),
+        cpu_shares: (cpu_millis.saturating_mul(SHARES_PER_CPU) / 1_000)
+            .clamp(SHARES_MIN, SHARES_MAX),
         cpu_quota_us: cpu_limit
             .filter(|millis| *millis > 0)
             .map(|millis| (millis.saturating_mul(CPU_PERIOD_US) / 1_000).max(QUOTA_MIN_US)),
@@ -369,7 +381,7 @@ mod tests {
     #[test]
     fn a_pod_gets_a_user_namespace_unless_it_needs_the_users_of_the_host() {
         use PodUsers::{Host, Own, OwnIfPossible};
-        let of_pod = |security| json!({"securityContext": security});
+        let with_pod_security = |security| json!({"securityContext": security});
         let with_container =
             |list: &str, security| json!({list: [{"name": "c", "securityContext": security}]});
         let main = |security| with_container("containers", security);
@@ -380,7 +392,10 @@ mod tests {
         for (spec, expected) in [
             (json!({}), OwnIfPossible),
             (json!({"hostNetwork": false}), OwnIfPossible),
-            (of_pod(json!({"runAsUser": 65_535})), OwnIfPossible),
+            (
+                with_pod_security(json!({"runAsUser": 65_535})),
+                OwnIfPossible,
+            ),
             (main(json!({"capabilities": {"add": []}})), OwnIfPossible),
             (json!({"hostUsers": false}), Own),
             (explicit_namespace, Own),
@@ -389,10 +404,13 @@ mod tests {
             (json!({"hostPID": true}), Host),
             (json!({"hostIPC": true}), Host),
             (json!({"volumes": [volume]}), Host),
-            (of_pod(json!({"runAsUser": 65_536})), Host),
-            (of_pod(json!({"runAsGroup": 65_536})), Host),
-            (of_pod(json!({"fsGroup": 65_536})), Host),
-            (of_pod(json!({"supplementalGroups": [1, 65_536]})), Host),
+            (with_pod_security(json!({"runAsUser": 65_536})), Host),
+            (with_pod_security(json!({"runAsGroup": 65_536})), Host),
+            (with_pod_security(json!({"fsGroup": 65_536})), Host),
+            (
+                with_pod_security(json!({"supplementalGroups": [1, 65_536]})),
+                Host,
+            ),
             (with_capability(), Host),
             (main(json!({"runAsUser": 65_536})), Host),
             (main(json!({"runAsGroup": 65_536})), Host),
@@ -416,9 +434,9 @@ mod tests {
         });
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        let found: Vec<_> = containers
+        let is_unconfined_by_container: Vec<_> = containers
             .map(|item| is_app_armor_unconfined(&pod, item))
             .collect();
-        assert_eq!(found, [true, false, false]);
+        assert_eq!(is_unconfined_by_container, [true, false, false]);
     }
 }

@@ -1,4 +1,5 @@
-//! Renders a container's environment: `envFrom`, then `env` with its references and `$(VAR)`s.
+//! Renders a container's environment: first `envFrom`, then `env`. In `env`, references are resolved and each `$(VAR)`
+//! is expanded.
 //!
 //! Each string is counted against a [`Budget`] before it is copied, because a small definition can expand to gigabytes.
 //! For example, a definition may refer to one ConfigMap thousands of times. Or each variable may double the size of the
@@ -31,7 +32,7 @@ pub(super) fn environment(
         environment.add_source(context, source, budget)?;
     }
     for variable in container.env.iter().flatten() {
-        if let Some(value) = value(context, container, variable, &environment.values)? {
+        if let Some(value) = variable_value(context, container, variable, &environment.values)? {
             environment.set(variable.name.clone(), value, budget)?;
         }
     }
@@ -62,7 +63,8 @@ impl Budget {
         self.rendered
     }
 
-    /// Counts bytes that the node renders, but that the program does not get as strings.
+    /// Counts rendered bytes that are neither arguments nor variables, such as mounts. They do not reduce
+    /// `remaining_bytes`.
     pub(super) fn count_work(&mut self, bytes: usize) {
         self.rendered += bytes;
     }
@@ -75,13 +77,14 @@ impl Budget {
     ) -> Result<(), ConfigError> {
         self.rendered += bytes + STRING_WORK_BYTES;
         if bytes >= STRING_BYTES_MAX {
-            return Err(ConfigError::TooLong(description.to_string()));
+            return Err(ConfigError::StringTooLong(description.to_string()));
         }
         self.subtract(bytes + 1 + POINTER_BYTES, description)
     }
 
-    /// Counts a binary key, which is skipped because a variable cannot hold its value. Skipping takes time too: a
-    /// ConfigMap may have tens of thousands of binary keys, and a pod may refer to the ConfigMap thousands of times.
+    /// Counts a key of a ConfigMap's `binaryData`. Such a key is skipped, because a variable cannot hold binary data.
+    /// Skipping takes time too: a ConfigMap may have tens of thousands of binary keys, and a pod may refer to the
+    /// ConfigMap thousands of times.
     fn count_skipped(&mut self, key: &str) -> Result<(), ConfigError> {
         self.rendered += POINTER_BYTES;
         self.subtract(POINTER_BYTES, format_args!("binary key {key:?}"))
@@ -92,8 +95,9 @@ impl Budget {
         bytes: usize,
         description: fmt::Arguments<'_>,
     ) -> Result<(), ConfigError> {
-        let left = self.remaining_bytes.checked_sub(bytes);
-        self.remaining_bytes = left.ok_or_else(|| ConfigError::TooMuch(description.to_string()))?;
+        let remaining = self.remaining_bytes.checked_sub(bytes);
+        self.remaining_bytes =
+            remaining.ok_or_else(|| ConfigError::TotalTooLong(description.to_string()))?;
         Ok(())
     }
 
@@ -108,7 +112,7 @@ impl Budget {
         let expanded = words.map(|(index, word)| {
             let expanded = expand(word, values, STRING_BYTES_MAX);
             let expanded =
-                expanded.ok_or_else(|| ConfigError::TooLong(format!("{field}[{index}]")))?;
+                expanded.ok_or_else(|| ConfigError::StringTooLong(format!("{field}[{index}]")))?;
             self.count_string(expanded.len(), format_args!("{field}[{index}]"))?;
             Ok(expanded)
         });
@@ -126,7 +130,7 @@ pub(super) struct Environment {
 
 impl Environment {
     fn set(&mut self, name: String, value: String, budget: &mut Budget) -> Result<(), ConfigError> {
-        // The program gets it as `NAME=value`.
+        // The program gets the variable as `NAME=value`.
         let bytes = name.len() + 1 + value.len();
         budget.count_string(bytes, format_args!("environment variable {name:?}"))?;
         if self.values.insert(name.clone(), value).is_none() {
@@ -189,7 +193,7 @@ impl Environment {
 }
 
 /// A variable's value; `None` if an optional reference does not exist.
-fn value(
+fn variable_value(
     context: &Context<'_>,
     container: &Container,
     variable: &EnvVar,
@@ -199,7 +203,8 @@ fn value(
         return referenced_value(context, container, source);
     }
     let value = variable.value.as_deref().unwrap_or_default();
-    let too_long = || ConfigError::TooLong(format!("environment variable {:?}", variable.name));
+    let too_long =
+        || ConfigError::StringTooLong(format!("environment variable {:?}", variable.name));
     let expanded = expand(value, values, STRING_BYTES_MAX);
     expanded.ok_or_else(too_long).map(Some)
 }
@@ -211,11 +216,11 @@ fn referenced_value(
 ) -> Result<Option<String>, ConfigError> {
     if let Some(reference) = &source.config_map_key_ref {
         let value = context.config_map_key(&reference.name, &reference.key);
-        return allow_missing(value, reference.optional);
+        return text_or_none_if_optional(value, reference.optional);
     }
     if let Some(reference) = &source.secret_key_ref {
         let value = context.secret_key(&reference.name, &reference.key);
-        return allow_missing(value, reference.optional);
+        return text_or_none_if_optional(value, reference.optional);
     }
     if let Some(reference) = &source.field_ref {
         return field::field(context, &reference.field_path).map(Some);
@@ -226,7 +231,7 @@ fn referenced_value(
     Ok(Some(String::new()))
 }
 
-fn allow_missing(
+fn text_or_none_if_optional(
     value: Result<Vec<u8>, ConfigError>,
     optional: Option<bool>,
 ) -> Result<Option<String>, ConfigError> {

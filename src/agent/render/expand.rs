@@ -6,40 +6,40 @@
 
 use std::collections::BTreeMap;
 
-/// Expands the variables of `variables` in `input`; `None` if the result is longer than `bytes_max`.
+/// Replaces each `$(NAME)` in `input` with its value from `variables`; `None` if the result is longer than `bytes_max`.
 pub fn expand(
     input: &str,
     variables: &BTreeMap<String, String>,
     bytes_max: usize,
 ) -> Option<String> {
     let mut output = String::with_capacity(input.len().min(bytes_max));
-    let mut add = |piece: &str| {
+    let mut append = |piece: &str| {
         let fits = output.len() + piece.len() <= bytes_max;
         fits.then(|| output.push_str(piece))
     };
     // A variable cannot end after the last `)`, so the text after that position is not searched for variables.
-    let names_end = input.rfind(')').unwrap_or_default();
+    let last_closing_bracket = input.rfind(')').unwrap_or_default();
     let mut rest = input;
     while let Some(at) = rest.find('$') {
-        add(&rest[..at])?;
+        append(&rest[..at])?;
         rest = &rest[at + 1..];
-        let has_closing_bracket = input.len() - rest.len() < names_end;
+        let has_closing_bracket = input.len() - rest.len() < last_closing_bracket;
         if let Some(after) = rest.strip_prefix('$') {
-            add("$")?;
+            append("$")?;
             rest = after;
         } else if has_closing_bracket
             && let Some((name, after)) = rest.strip_prefix('(').and_then(|t| t.split_once(')'))
         {
             match variables.get(name) {
-                Some(value) => add(value)?,
-                None => ["$(", name, ")"].into_iter().try_for_each(&mut add)?,
+                Some(value) => append(value)?,
+                None => ["$(", name, ")"].into_iter().try_for_each(&mut append)?,
             }
             rest = after;
         } else {
-            add("$")?;
+            append("$")?;
         }
     }
-    add(rest)?;
+    append(rest)?;
     Some(output)
 }
 

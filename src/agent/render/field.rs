@@ -13,40 +13,41 @@ pub(super) fn field(context: &Context<'_>, path: &str) -> Result<String, ConfigE
     let meta = &pod.metadata;
     let spec = pod.spec.as_ref();
     let join_ips = |ips: Vec<String>| ips.join(",");
-    let text = |value: Option<&String>| value.cloned().unwrap_or_default();
+    let or_empty = |value: Option<&String>| value.cloned().unwrap_or_default();
     Ok(match path {
-        "metadata.name" => text(meta.name.as_ref()),
-        "metadata.namespace" => text(meta.namespace.as_ref()),
-        "metadata.uid" => text(meta.uid.as_ref()),
-        "metadata.labels" => lines(meta.labels.iter().flatten()),
-        "metadata.annotations" => lines(meta.annotations.iter().flatten()),
+        "metadata.name" => or_empty(meta.name.as_ref()),
+        "metadata.namespace" => or_empty(meta.namespace.as_ref()),
+        "metadata.uid" => or_empty(meta.uid.as_ref()),
+        "metadata.labels" => key_value_lines(meta.labels.iter().flatten()),
+        "metadata.annotations" => key_value_lines(meta.annotations.iter().flatten()),
         "spec.nodeName" => context.node.name.clone(),
-        "spec.serviceAccountName" => text(spec.and_then(|s| s.service_account_name.as_ref())),
+        "spec.serviceAccountName" => or_empty(spec.and_then(|s| s.service_account_name.as_ref())),
         "status.hostIP" => context.host_ips().into_iter().next().unwrap_or_default(),
         "status.hostIPs" => join_ips(context.host_ips()),
         "status.podIP" => context.pod_ips().into_iter().next().unwrap_or_default(),
         "status.podIPs" => join_ips(context.pod_ips()),
         _ => {
-            let subscript = subscript(path).ok_or_else(|| ConfigError::Field(path.to_owned()))?;
+            let subscript = split_subscript(path)
+                .ok_or_else(|| ConfigError::UnsupportedField(path.to_owned()))?;
             match subscript {
-                ("metadata.labels", key) => text(meta.labels.as_ref().and_then(|l| l.get(key))),
+                ("metadata.labels", key) => or_empty(meta.labels.as_ref().and_then(|l| l.get(key))),
                 ("metadata.annotations", key) => {
-                    text(meta.annotations.as_ref().and_then(|a| a.get(key)))
+                    or_empty(meta.annotations.as_ref().and_then(|a| a.get(key)))
                 }
-                _ => return Err(ConfigError::Field(path.to_owned())),
+                _ => return Err(ConfigError::UnsupportedField(path.to_owned())),
             }
         }
     })
 }
 
-/// `metadata.labels['a/b']` → (`metadata.labels`, `a/b`).
-fn subscript(path: &str) -> Option<(&str, &str)> {
+/// Splits a path such as `metadata.labels['a/b']` into `metadata.labels` and `a/b`.
+fn split_subscript(path: &str) -> Option<(&str, &str)> {
     let (base, key) = path.strip_suffix("']")?.split_once("['")?;
     Some((base, key))
 }
 
 /// Lines of `key="value"`. Common characters are escaped as in Go.
-fn lines<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+fn key_value_lines<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
     let lines: Vec<String> = pairs
         .map(|(key, value)| format!("{key}={value:?}"))
         .collect();
@@ -64,10 +65,11 @@ pub(super) fn resource(
         Some(name) => context.container(name),
         None => current_container,
     };
-    let container = container.ok_or_else(|| ConfigError::Field(selector.resource.clone()))?;
+    let container =
+        container.ok_or_else(|| ConfigError::UnsupportedField(selector.resource.clone()))?;
     let resources = container.resources.as_ref();
     let limit = |name: &str| resources.and_then(|r| r.limits.as_ref()?.get(name).cloned());
-    let limit_of_pod = |name: &str| {
+    let pod_level_limit = |name: &str| {
         pod_level_resources(context.spec())?
             .limits
             .as_ref()?
@@ -78,21 +80,21 @@ pub(super) fn resource(
     let (kind, name) = selector
         .resource
         .split_once('.')
-        .ok_or_else(|| ConfigError::Field(selector.resource.clone()))?;
+        .ok_or_else(|| ConfigError::UnsupportedField(selector.resource.clone()))?;
     let capacity = match name {
         "cpu" => ApiQuantity(format!("{}m", context.node.cpu_millis)),
         "memory" => ApiQuantity(context.node.memory_bytes.to_string()),
         "ephemeral-storage" => ApiQuantity("0".to_owned()),
-        _ => return Err(ConfigError::Field(selector.resource.clone())),
+        _ => return Err(ConfigError::UnsupportedField(selector.resource.clone())),
     };
     let value = match kind {
         "limits" => limit(name)
-            .or_else(|| limit_of_pod(name))
+            .or_else(|| pod_level_limit(name))
             .unwrap_or(capacity),
         "requests" => request(name)
             .or_else(|| limit(name))
             .unwrap_or_else(|| ApiQuantity("0".to_owned())),
-        _ => return Err(ConfigError::Field(selector.resource.clone())),
+        _ => return Err(ConfigError::UnsupportedField(selector.resource.clone())),
     };
     let value = Quantity::parse(&value.0)?;
     let divisor = selector

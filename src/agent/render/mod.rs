@@ -1,4 +1,5 @@
-//! Renders a pod's definition into what a runtime needs: sandboxes, containers with their environment, files.
+//! Renders a pod's definition into what a container runtime needs: a sandbox, containers with their environment, and
+//! the files of volumes.
 //!
 //! Rendering is pure: the same assignment, node and addresses give the same result. As in Kubernetes, missing
 //! `optional` references and unknown `$(VAR)`s are ignored. A problem that prevents a container from starting is
@@ -30,8 +31,8 @@ use super::bounds::{FILES_BYTES_MAX, PATH_PARTS_MAX, PROGRAM_BYTES_MAX, STRING_B
 use super::links::ServiceLinks;
 use super::maps::{Data, TOKENS};
 use super::types::Assignment;
-use crate::resource::cache::pods::METADATA_SERVICE;
-use crate::resource::node_reads::HANDLER;
+use crate::resource::cache::pods::METADATA_SERVICE_ANNOTATION;
+use crate::resource::node_reads::HANDLER_KEY;
 use crate::resource::schema::quantity::QuantityError;
 
 /// What the agent knows about its node.
@@ -45,7 +46,7 @@ pub struct NodeInfo {
     pub cpu_millis: u64,
     /// Memory that pods may use, bytes.
     pub memory_bytes: u64,
-    /// The maximum number of pods on it.
+    /// The maximum number of pods on the node.
     pub pods_max: u64,
     /// The runtime's name. In a pod's status, it is the prefix of each container id: `NAME://ID`.
     pub runtime: &'static str,
@@ -67,10 +68,10 @@ pub struct Context<'a> {
 /// Why a container's configuration cannot be rendered. If the kubelet has the same error, its message is used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A ConfigMap or Secret does not exist, or a claim has no volume.
+    /// A ConfigMap or Secret does not exist, or a PersistentVolumeClaim is not bound to a volume.
     #[error("{kind} {name:?} not found")]
     Missing {
-        /// `configmap`, `secret` or the volume of a claim.
+        /// The kind of the missing object, such as `configmap` or `secret`.
         kind: &'static str,
         /// Its name.
         name: String,
@@ -89,25 +90,25 @@ pub enum ConfigError {
     },
     /// A `fieldRef` or `resourceFieldRef` names an unknown field.
     #[error("field path {0:?} is not supported")]
-    Field(String),
-    /// The volume is not in the pod, or of a type that is not supported.
+    UnsupportedField(String),
+    /// The pod does not define the volume, or the volume's type is not supported.
     #[error("volume {0:?} is not defined or its type is not supported")]
     Volume(String),
     /// A PersistentVolume lacks an attribute that locates its data.
     #[error("the PersistentVolume needs csi.volumeAttributes.{0}")]
-    Attribute(String),
+    MissingAttribute(String),
     /// A path leads out of its volume.
     #[error("path {0:?} must stay inside its volume")]
     Path(String),
     /// A path has too many parts.
     #[error("path {0:?} has more than {PATH_PARTS_MAX} parts")]
-    Deep(String),
+    PathTooDeep(String),
     /// `hostPath.type` is unknown.
     #[error("hostPath type {0:?} is not supported")]
     HostPathType(String),
     /// `fsGroup` is not a valid group id.
     #[error("fsGroup {0} is out of range")]
-    Group(i64),
+    InvalidGroup(i64),
     /// The amount of a resource is malformed.
     #[error(transparent)]
     Quantity(#[from] QuantityError),
@@ -115,20 +116,20 @@ pub enum ConfigError {
     #[error(
         "{0} is longer than {STRING_BYTES_MAX} bytes, the most that Linux gives to a program in one piece"
     )]
-    TooLong(String),
+    StringTooLong(String),
     /// All arguments and environment variables together are longer than Linux accepts.
     #[error(
         "arguments and environment are more than {PROGRAM_BYTES_MAX} bytes from {0} on, the most that Linux gives to a program"
     )]
-    TooMuch(String),
+    TotalTooLong(String),
     /// The files of the pod's volumes exceed the size limit for one pod.
     #[error(
         "the files of the pod's volumes are more than {FILES_BYTES_MAX} bytes from volume {0:?} on"
     )]
-    Files(String),
+    FilesTooLarge(String),
     /// This node has not created the pod's tokens yet.
     #[error("waiting for the ServiceAccount's token")]
-    Tokens,
+    TokensNotReady,
     /// A `podCertificate` source has no certificate.
     #[error("no certificate of signer {signer:?}: {why}")]
     Certificate {
@@ -141,7 +142,7 @@ pub enum ConfigError {
     #[error(
         "RuntimeClass {class:?} has handler {handler:?}, which this node does not have; it has {SUPPORTED_HANDLER:?}"
     )]
-    Handler {
+    UnsupportedHandler {
         /// The class.
         class: String,
         /// Its handler.
@@ -149,10 +150,10 @@ pub enum ConfigError {
     },
     /// `runAsNonRoot` is set, and the user is root.
     #[error("container has runAsNonRoot and runs as root")]
-    Root,
+    RunsAsRoot,
 }
 
-/// The usual handler name for ordinary containers.
+/// The only RuntimeClass handler that Kagero's nodes have. `runc` is the usual name for ordinary containers.
 const SUPPORTED_HANDLER: &str = "runc";
 
 /// Checks that this node has the handler of the pod's RuntimeClass.
@@ -160,7 +161,7 @@ pub fn check_handler(context: &Context<'_>) -> Result<(), ConfigError> {
     let Some(class) = &context.spec().runtime_class_name else {
         return Ok(());
     };
-    let Some(handler) = context.tokens()?.get(HANDLER) else {
+    let Some(handler) = context.tokens()?.get(HANDLER_KEY) else {
         return Err(ConfigError::Missing {
             kind: "RuntimeClass",
             name: class.clone(),
@@ -170,7 +171,7 @@ pub fn check_handler(context: &Context<'_>) -> Result<(), ConfigError> {
     if handler == SUPPORTED_HANDLER {
         return Ok(());
     }
-    Err(ConfigError::Handler {
+    Err(ConfigError::UnsupportedHandler {
         class: class.clone(),
         handler: handler.into_owned(),
     })
@@ -206,7 +207,7 @@ impl<'a> Context<'a> {
     /// Whether the pod may access the cloud's metadata service.
     fn may_access_metadata_service(&self) -> bool {
         let annotations = self.assignment.pod.metadata.annotations.as_ref();
-        let setting = annotations.and_then(|all| all.get(METADATA_SERVICE));
+        let setting = annotations.and_then(|all| all.get(METADATA_SERVICE_ANNOTATION));
         setting.is_some_and(|setting| setting == "allow")
     }
 
@@ -253,14 +254,15 @@ impl<'a> Context<'a> {
         found.map(|data| &**data).ok_or_else(missing)
     }
 
-    /// The pod's tokens.
+    /// The data that this node provides for the pod: ServiceAccount tokens, certificates, trust bundles and the
+    /// RuntimeClass handler.
     fn tokens(&self) -> Result<&'a Data, ConfigError> {
         let found = self.assignment.secrets.get(TOKENS);
-        found.map(|data| &**data).ok_or(ConfigError::Tokens)
+        found.map(|data| &**data).ok_or(ConfigError::TokensNotReady)
     }
 
-    /// The volume behind a claim.
-    fn claim(&self, name: &str) -> Result<PersistentVolumeSpec, ConfigError> {
+    /// The spec of the PersistentVolume that a PersistentVolumeClaim is bound to.
+    fn bound_volume(&self, name: &str) -> Result<PersistentVolumeSpec, ConfigError> {
         let found = self.assignment.claims.get(name);
         let spec = found.and_then(|data| data.volume_spec());
         spec.ok_or_else(|| ConfigError::Missing {

@@ -8,24 +8,25 @@ use crate::resource::schema::quantity::Quantity;
 
 /// The score for pods of the class `Guaranteed`. Kubernetes uses −997. Kagero uses a higher score, so that the kernel
 /// kills these pods before the node's own process, whose score is −900 (`deploy/kagero.service`).
-const GUARANTEED: i32 = -800;
-/// For pods of the class `BestEffort`, as in Kubernetes.
-const BEST_EFFORT: i32 = 1_000;
-/// Pods of this priority class are treated like guaranteed ones, as in Kubernetes.
+const GUARANTEED_SCORE: i32 = -800;
+/// The score for pods of the class `BestEffort`, as in Kubernetes.
+const BEST_EFFORT_SCORE: i32 = 1_000;
+/// Pods of this priority class are treated like `Guaranteed` pods, as in Kubernetes.
 const CRITICAL_PRIORITY_CLASS: &str = "system-node-critical";
 
-/// The `oom_score_adj` of a container. The kernel adds the container's memory usage to this value. As a result, all
-/// burstable containers that use exactly their requested memory get about the same final score.
+/// The `oom_score_adj` of a container. The kernel adds the container's memory usage, in thousandths of the machine's
+/// memory, to this value. As a result, all burstable containers that use exactly their requested memory get about the
+/// same final score.
 pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
     let spec = context.spec();
     let status = context.assignment.pod.status.as_ref();
     let class = status.and_then(|status| status.qos_class.as_deref());
     let is_critical = spec.priority_class_name.as_deref() == Some(CRITICAL_PRIORITY_CLASS);
     if is_critical || class == Some("Guaranteed") {
-        return GUARANTEED;
+        return GUARANTEED_SCORE;
     }
     if class == Some("BestEffort") {
-        return BEST_EFFORT;
+        return BEST_EFFORT_SCORE;
     }
     let container_request = memory_request(container.resources.as_ref());
     let containers_total = spec.containers.iter();
@@ -35,9 +36,9 @@ pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
     let unassigned = memory_request(spec.resources.as_ref()).saturating_sub(containers_total);
     let share = unassigned / spec.containers.len().max(1) as u64;
     let request = u128::from(container_request) + u128::from(share);
-    let permille = request * 1_000 / u128::from(context.node.memory_bytes.max(1));
-    let score = 1_000 - i32::try_from(permille).unwrap_or(i32::MAX);
-    score.clamp(1_000 + GUARANTEED, BEST_EFFORT - 1)
+    let thousandths_of_node_memory = request * 1_000 / u128::from(context.node.memory_bytes.max(1));
+    let score = 1_000 - i32::try_from(thousandths_of_node_memory).unwrap_or(i32::MAX);
+    score.clamp(1_000 + GUARANTEED_SCORE, BEST_EFFORT_SCORE - 1)
 }
 
 /// The memory request, in bytes. Validation has already rejected malformed quantities.

@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, NFSVolumeSource};
 
 use super::super::types::{Login, VolumeContent};
 use super::ConfigError;
-use crate::resource::cache::storage::{LOGIN, NFS_DRIVER, SMB_DRIVER};
+use crate::resource::cache::storage::{LOGIN_ATTRIBUTE_PREFIX, NFS_DRIVER, SMB_DRIVER};
 
-/// An NFS server's folder.
+/// Renders an NFS volume. `options` are the mount options.
 pub(super) fn nfs(source: &NFSVolumeSource, options: Vec<String>) -> VolumeContent {
     VolumeContent::Nfs {
         source: format!("{}:{}", source.server, source.path),
@@ -40,7 +40,7 @@ pub(super) fn csi(
             .get(&name.to_lowercase())
             .map(|value| value.as_str());
         let value = value.filter(|value| !value.is_empty());
-        value.ok_or_else(|| ConfigError::Attribute(name.to_owned()))
+        value.ok_or_else(|| ConfigError::MissingAttribute(name.to_owned()))
     };
     let is_nfs = source.driver == NFS_DRIVER;
     let mut remote_path = match source.driver.as_str() {
@@ -69,7 +69,8 @@ pub(super) fn csi(
     }))
 }
 
-/// Assigns all files to the pod's group, because an SMB server does not report file owners.
+/// Adds mount options that assign all files to the pod's group, because an SMB server does not report file owners.
+/// Options that are already set stay unchanged.
 fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
     let Some(group) = group else { return options };
     for (name, value) in [
@@ -77,11 +78,12 @@ fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
         ("file_mode", "0774".to_owned()),
         ("dir_mode", "0775".to_owned()),
     ] {
-        let has_name = |option: &str| option.split_once('=').is_some_and(|(key, _)| key == name);
+        let sets_this_option =
+            |option: &str| option.split_once('=').is_some_and(|(key, _)| key == name);
         if !options
             .iter()
             .flat_map(|list| list.split(','))
-            .any(has_name)
+            .any(sets_this_option)
         {
             options.push(format!("{name}={value}"));
         }
@@ -96,7 +98,9 @@ fn login(source: &CSIPersistentVolumeSource) -> Result<Option<Login>, ConfigErro
     };
     let login_attribute = |name: &str| {
         let attributes = source.volume_attributes.as_ref()?;
-        attributes.get(&format!("{LOGIN}{name}")).cloned()
+        attributes
+            .get(&format!("{LOGIN_ATTRIBUTE_PREFIX}{name}"))
+            .cloned()
     };
     let missing = || ConfigError::Missing {
         kind: "username in secret",
@@ -149,8 +153,8 @@ mod tests {
             render(SMB_DRIVER, smb.clone()).unwrap_err(),
             "username in secret \"s\" not found"
         );
-        smb[format!("{LOGIN}username")] = json!("ann");
-        smb[format!("{LOGIN}password")] = json!("p,w");
+        smb[format!("{LOGIN_ATTRIBUTE_PREFIX}username")] = json!("ann");
+        smb[format!("{LOGIN_ATTRIBUTE_PREFIX}password")] = json!("p,w");
         assert_eq!(
             render(SMB_DRIVER, smb.clone()).unwrap(),
             "//s/a vers=3.0,gid=5,ro,file_mode=0774,dir_mode=0775 ann:p,w"

@@ -194,11 +194,14 @@ fn resources_become_cgroup_limits() {
             .unwrap()
             .limits
     };
-    let both =
+    let with_request_and_limits =
         limits(json!({"requests": {"cpu": "250m"}, "limits": {"cpu": "1500m", "memory": "64Mi"}}));
-    assert_eq!(both.cpu_shares, 256);
-    assert_eq!(both.cpu_quota_us, Some(CPU_PERIOD_US * 3 / 2));
-    assert_eq!(both.memory_bytes, Some(64 << 20));
+    assert_eq!(with_request_and_limits.cpu_shares, 256);
+    assert_eq!(
+        with_request_and_limits.cpu_quota_us,
+        Some(CPU_PERIOD_US * 3 / 2)
+    );
+    assert_eq!(with_request_and_limits.memory_bytes, Some(64 << 20));
     assert_eq!(limits(json!({})).cpu_shares, 2);
     assert_eq!(
         limits(json!({"limits": {"cpu": "1m"}})).cpu_quota_us,
@@ -208,14 +211,14 @@ fn resources_become_cgroup_limits() {
 
 #[test]
 fn a_container_without_limits_gets_the_pod_level_limits() {
-    let own = json!({"requests": {"cpu": "250m"}, "limits": {"memory": "16Mi"}});
+    let container_resources = json!({"requests": {"cpu": "250m"}, "limits": {"memory": "16Mi"}});
     let variable = |name: &str, resource: &str| json!({"name": name, "valueFrom": {"resourceFieldRef": {"resource": resource}}});
     let env = json!([
         variable("CPU", "limits.cpu"),
         variable("MEMORY", "limits.memory")
     ]);
     let spec = render(json!({
-        "containers": [{"name": "c", "image": "i", "resources": own, "env": env}, {"name": "d", "image": "i"}],
+        "containers": [{"name": "c", "image": "i", "resources": container_resources, "env": env}, {"name": "d", "image": "i"}],
         "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "2", "memory": "64Mi"}},
     }))
     .unwrap();
@@ -237,10 +240,10 @@ fn a_container_without_limits_gets_the_pod_level_limits() {
 
 #[test]
 fn containers_with_small_memory_requests_are_killed_first() {
-    let score = |class: &str, own: &str, of_pod: &str| {
+    let score = |class: &str, container_request: &str, pod_request: &str| {
         let mut assignment = assignment(json!({
-            "containers": [{"name": "c", "image": "i", "resources": {"requests": {"memory": own}}}, {"name": "d", "image": "i"}],
-            "resources": {"requests": {"memory": of_pod}},
+            "containers": [{"name": "c", "image": "i", "resources": {"requests": {"memory": container_request}}}, {"name": "d", "image": "i"}],
+            "resources": {"requests": {"memory": pod_request}},
         }));
         let status = json!({"qosClass": class});
         assignment.pod.status = Some(serde_json::from_value(status).unwrap());
@@ -339,7 +342,7 @@ fn sandbox_publishes_host_ports() {
 }
 
 #[test]
-fn a_pods_full_name_can_be_its_host_name() {
+fn set_hostname_as_fqdn_makes_the_full_name_the_host_name() {
     let hostname_with = |subdomain: &str| {
         let assignment = assignment(json!({"hostname": "h", "subdomain": subdomain,
             "setHostnameAsFQDN": true, "containers": [{"name": "c"}]}));
@@ -356,8 +359,8 @@ fn a_pods_full_name_can_be_its_host_name() {
         full.starts_with("h.db.") && full.ends_with(".svc.cluster.local"),
         "{full}"
     );
-    let refused = hostname_with(&"d".repeat(63)).expect_err("the name should be too long");
-    assert!(refused.contains("leave setHostnameAsFQDN out"), "{refused}");
+    let error = hostname_with(&"d".repeat(63)).expect_err("the name should be too long");
+    assert!(error.contains("leave setHostnameAsFQDN out"), "{error}");
 }
 
 #[test]
@@ -379,7 +382,7 @@ fn exponentially_growing_variables_fail_with_an_error_that_names_the_variable() 
         let before = n - 1;
         json!({"name": format!("V{n}"), "value": format!("$(V{before})$(V{before})")})
     }));
-    let too_long = ConfigError::TooLong("environment variable \"V11\"".to_owned());
+    let too_long = ConfigError::StringTooLong("environment variable \"V11\"".to_owned());
     assert_eq!(env_of(json!(env)), Err(too_long));
 }
 
@@ -395,16 +398,16 @@ fn arguments_and_environment_are_limited_as_in_linux() {
     let args = |n: usize| format!("args[{n}]");
     assert_eq!(
         render_args("x".repeat(longest), 16),
-        Err(ConfigError::TooMuch(args(15)))
+        Err(ConfigError::TotalTooLong(args(15)))
     );
     assert_eq!(
         render_args("x".repeat(longest + 1), 1),
-        Err(ConfigError::TooLong(args(0)))
+        Err(ConfigError::StringTooLong(args(0)))
     );
-    // For short strings, the pointers are most of the size.
+    // An empty string takes 9 bytes: its final zero byte and a pointer.
     assert_eq!(
         render_args(String::new(), 1 << 20),
-        Err(ConfigError::TooMuch(args(PROGRAM_BYTES_MAX / 9)))
+        Err(ConfigError::TotalTooLong(args(PROGRAM_BYTES_MAX / 9)))
     );
 }
 
@@ -432,13 +435,17 @@ fn each_reference_to_a_config_map_counts_towards_the_size_limit() {
         let volume = |n| json!({"name": format!("v{n}"), "configMap": {"name": "cfg"}});
         (0..number).map(volume).collect()
     };
-    let with = |volumes| json!({"containers": [{"name": "c", "image": "i"}], "volumes": volumes});
-    assert_eq!(render(with(volumes(16))), (Ok(()), Ok(16)));
-    let refused = ConfigError::Files("v16".to_owned());
-    assert_eq!(render(with(volumes(10_000))), (Ok(()), Err(refused)));
-    let from = json!([{"configMapRef": {"name": "cfg"}}]);
-    let spec = json!({"containers": [{"name": "c", "image": "i", "envFrom": from}]});
-    let too_long = ConfigError::TooLong("environment variable \"big\"".to_owned());
+    let spec_with_volumes =
+        |volumes| json!({"containers": [{"name": "c", "image": "i"}], "volumes": volumes});
+    assert_eq!(render(spec_with_volumes(volumes(16))), (Ok(()), Ok(16)));
+    let expected_error = ConfigError::FilesTooLarge("v16".to_owned());
+    assert_eq!(
+        render(spec_with_volumes(volumes(10_000))),
+        (Ok(()), Err(expected_error))
+    );
+    let env_from = json!([{"configMapRef": {"name": "cfg"}}]);
+    let spec = json!({"containers": [{"name": "c", "image": "i", "envFrom": env_from}]});
+    let too_long = ConfigError::StringTooLong("environment variable \"big\"".to_owned());
     assert_eq!(render(spec).0, Err(too_long));
 }
 
@@ -452,8 +459,8 @@ fn binary_keys_count_towards_the_size_limit_of_the_environment() {
     let map: ConfigMap = serde_json::from_value(json!({"binaryData": binary})).unwrap();
     let map = Arc::new(map.into());
     assignment.config_maps.insert("cfg".to_owned(), map);
-    let from = vec![json!({"configMapRef": {"name": "cfg"}}); 10_000];
-    let spec = json!({"containers": [{"name": "c", "image": "i", "envFrom": from}]});
+    let env_from = vec![json!({"configMapRef": {"name": "cfg"}}); 10_000];
+    let spec = json!({"containers": [{"name": "c", "image": "i", "envFrom": env_from}]});
     assignment.pod.spec = serde_json::from_value(spec).unwrap();
     let context = Context {
         assignment: &assignment,
@@ -461,9 +468,9 @@ fn binary_keys_count_towards_the_size_limit_of_the_environment() {
         ips: &[],
     };
     let first = main_containers(&assignment).next().unwrap();
-    let (refused, rendered) = container(&context, &pod_ref(), "s1", first, 0);
-    assert!(matches!(refused, Err(ConfigError::TooMuch(_))));
-    assert!(rendered >= PROGRAM_BYTES_MAX);
+    let (result, rendered_bytes) = container(&context, &pod_ref(), "s1", first, 0);
+    assert!(matches!(result, Err(ConfigError::TotalTooLong(_))));
+    assert!(rendered_bytes >= PROGRAM_BYTES_MAX);
 }
 
 #[test]
@@ -492,7 +499,7 @@ fn a_bound_claim_renders_as_its_volume_and_an_unbound_claim_is_an_error() {
         missing,
         "volume of persistentvolumeclaim \"data\" not found"
     );
-    for (source, content, mounted) in [
+    for (source, content, expected_host_path) in [
         (
             json!({"local": {"path": "/disk"}}),
             VolumeContent::Folder {
@@ -519,7 +526,7 @@ fn a_bound_claim_renders_as_its_volume_and_an_unbound_claim_is_an_error() {
             MountSource::HostPath { path, .. } => Some(path.as_str()),
             MountSource::Volume(_) | MountSource::Image(_) => None,
         };
-        assert_eq!(source, mounted);
+        assert_eq!(source, expected_host_path);
     }
 }
 
@@ -528,8 +535,12 @@ fn a_runtime_class_with_an_unsupported_handler_is_refused() {
     let check_with = |handler: Option<&str>| {
         let spec = json!({"containers": [], "runtimeClassName": "strong"});
         let mut assignment = assignment(spec);
-        let found =
-            handler.map(|handler| (HANDLER.to_owned(), k8s_openapi::ByteString(handler.into())));
+        let found = handler.map(|handler| {
+            (
+                HANDLER_KEY.to_owned(),
+                k8s_openapi::ByteString(handler.into()),
+            )
+        });
         let secret = Secret {
             data: Some(found.into_iter().collect()),
             ..Secret::default()
@@ -548,7 +559,7 @@ fn a_runtime_class_with_an_unsupported_handler_is_refused() {
         check_with(None).unwrap_err(),
         r#"RuntimeClass "strong" not found"#
     );
-    let refused =
+    let expected_error =
         r#"RuntimeClass "strong" has handler "kata", which this node does not have; it has "runc""#;
-    assert_eq!(check_with(Some("kata")).unwrap_err(), refused);
+    assert_eq!(check_with(Some("kata")).unwrap_err(), expected_error);
 }

@@ -21,7 +21,7 @@ use super::expand::expand;
 use super::{ConfigError, Context, field, server};
 use crate::resource::account_token::token_key;
 use crate::resource::cache::pods::pod_level_resources;
-use crate::resource::cache::storage::{self, Claimed};
+use crate::resource::cache::storage::{self, ClaimReference};
 use crate::resource::limits::truncated;
 use crate::resource::node_reads::bundle_key;
 use crate::resource::pod_certificate::{Part, Source, carrier};
@@ -36,21 +36,23 @@ pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usiz
     let mut budget = FILES_BYTES_MAX;
     let rendered = render_all(context, &mut budget);
     let all = context.spec().volumes.iter().flatten();
-    let decoded: usize = all.map(|volume| claim_bytes(context, volume)).sum();
-    (rendered, FILES_BYTES_MAX - budget + decoded)
+    let decoded_bytes: usize = all.map(|volume| bound_volume_bytes(context, volume)).sum();
+    (rendered, FILES_BYTES_MAX - budget + decoded_bytes)
 }
 
-/// The size of the PersistentVolume that is decoded to render a volume or its mount; 0 if the volume uses no claim.
-fn claim_bytes(context: &Context<'_>, volume: &PodVolume) -> usize {
-    let data =
-        claimed(context, volume).and_then(|claimed| context.assignment.claims.get(&claimed.claim));
+/// The encoded size of the PersistentVolume behind `volume`; 0 if `volume` uses no claim. The size counts as rendering
+/// work, because the PersistentVolume is decoded each time the volume or its mount is rendered.
+fn bound_volume_bytes(context: &Context<'_>, volume: &PodVolume) -> usize {
+    let data = claim_reference(context, volume)
+        .and_then(|reference| context.assignment.claims.get(&reference.claim));
     data.map_or(0, |data| data.bytes())
 }
 
 fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, ConfigError> {
     let security = context.spec().security_context.as_ref();
     let group = security.and_then(|security| security.fs_group);
-    let group = group.map(|group| u32::try_from(group).map_err(|_| ConfigError::Group(group)));
+    let group =
+        group.map(|group| u32::try_from(group).map_err(|_| ConfigError::InvalidGroup(group)));
     let group = group.transpose()?;
     let volumes = context.spec().volumes.iter().flatten();
     let volumes = volumes.filter(|volume| volume.image.is_none());
@@ -77,8 +79,8 @@ fn content(
             kind: host_path_type(source)?,
         });
     }
-    if let Some(claimed) = claimed(context, volume) {
-        let spec = context.claim(&claimed.claim)?;
+    if let Some(claim_reference) = claim_reference(context, volume) {
+        let spec = context.bound_volume(&claim_reference.claim)?;
         let options = spec.mount_options.unwrap_or_default();
         return match (spec.local, spec.host_path, spec.nfs) {
             (Some(source), ..) => Ok(VolumeContent::Folder { path: source.path }),
@@ -105,7 +107,7 @@ fn content(
     if let Some(source) = &volume.nfs {
         return Ok(server::nfs(source, Vec::new()));
     }
-    let mut files = Files {
+    let mut files = FileCollector {
         volume: &volume.name,
         budget,
         entries: Vec::new(),
@@ -122,7 +124,7 @@ fn content(
     } else if let Some(source) = &volume.downward_api {
         let items = source.items.as_deref().unwrap_or_default();
         let mode = source.default_mode.unwrap_or(MODE_DEFAULT);
-        files.add_downward(context, items, mode)?;
+        files.add_downward_api(context, items, mode)?;
     } else if let Some(source) = &volume.projected {
         let mode = source.default_mode.unwrap_or(MODE_DEFAULT);
         for projection in source.sources.iter().flatten() {
@@ -156,14 +158,14 @@ fn memory_bytes(context: &Context<'_>, limit: Option<&ApiQuantity>) -> Result<u6
 }
 
 /// The PersistentVolumeClaim that a volume uses; `None` if the volume uses no claim.
-fn claimed(context: &Context<'_>, volume: &PodVolume) -> Option<Claimed> {
+fn claim_reference(context: &Context<'_>, volume: &PodVolume) -> Option<ClaimReference> {
     let pod = context.assignment.pod.metadata.name.as_deref();
-    storage::claimed(pod.unwrap_or_default(), volume)
+    storage::claim_reference(pod.unwrap_or_default(), volume)
 }
 
 /// Which keys of a ConfigMap or a Secret become files.
 struct KeySelection<'a> {
-    /// All keys if empty.
+    /// The selected keys and their paths. If the list is empty, all keys are selected.
     items: &'a [KeyToPath],
     optional: bool,
     mode: i32,
@@ -179,15 +181,16 @@ impl<'a> KeySelection<'a> {
     }
 }
 
-/// The files of one volume. Each file is counted before it is copied, so that the size limit also bounds memory use.
-struct Files<'a> {
+/// Collects the files of one volume. Each file is counted before it is copied, so that the size limit also bounds
+/// memory use.
+struct FileCollector<'a> {
     volume: &'a str,
     /// How many more bytes the files of this pod may take.
     budget: &'a mut usize,
     entries: Vec<File>,
 }
 
-impl Files<'_> {
+impl FileCollector<'_> {
     fn add(&mut self, path: &str, mode: i32, content: &[u8]) -> Result<(), ConfigError> {
         let is_plain_name = |part: &str| !matches!(part, "" | "." | "..");
         if !path.split('/').all(is_plain_name) {
@@ -196,7 +199,8 @@ impl Files<'_> {
         check_depth(path)?;
         let bytes = content.len().max(1).next_multiple_of(FILE_BYTES_MIN);
         let remaining = self.budget.checked_sub(bytes);
-        *self.budget = remaining.ok_or_else(|| ConfigError::Files(self.volume.to_owned()))?;
+        *self.budget =
+            remaining.ok_or_else(|| ConfigError::FilesTooLarge(self.volume.to_owned()))?;
         self.entries.push(File {
             path: path.to_owned(),
             mode: u32::try_from(mode).unwrap_or_default() & 0o777,
@@ -256,7 +260,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    fn add_downward(
+    fn add_downward_api(
         &mut self,
         context: &Context<'_>,
         items: &[DownwardAPIVolumeFile],
@@ -314,11 +318,12 @@ impl Files<'_> {
             let selection = KeySelection::new(source.items.as_deref(), source.optional, Some(mode));
             self.add_secret(context, &source.name, &selection)
         } else if let Some(source) = &projection.downward_api {
-            self.add_downward(context, source.items.as_deref().unwrap_or_default(), mode)
+            self.add_downward_api(context, source.items.as_deref().unwrap_or_default(), mode)
         } else if let Some(source) = &projection.service_account_token {
             let audience = source.audience.as_deref().filter(|text| !text.is_empty());
             let key = token_key(audience, source.expiration_seconds);
-            // A cluster without a cluster secret issues no tokens. In that case the file is left out.
+            // Tokens are signed with a key that is derived from the cluster's secret, so a cluster without a secret
+            // issues none. In that case the file is left out.
             match context.tokens()?.get(&key) {
                 Some(token) => self.add(&source.path, mode, token.value),
                 None => Ok(()),
@@ -347,7 +352,7 @@ impl Files<'_> {
 fn check_depth(path: &str) -> Result<(), ConfigError> {
     let parts = path.split('/').filter(|part| !part.is_empty());
     if parts.count() > PATH_PARTS_MAX {
-        return Err(ConfigError::Deep(truncated(path)));
+        return Err(ConfigError::PathTooDeep(truncated(path)));
     }
     Ok(())
 }
@@ -368,11 +373,13 @@ pub(super) fn mounts(
             .flatten()
             .find(|volume| volume.name == mount.name)
             .ok_or_else(|| ConfigError::Volume(mount.name.clone()))?;
-        budget.count_work(claim_bytes(context, volume));
-        let claimed = claimed(context, volume);
-        let source = match (&volume.host_path, &claimed, &volume.image) {
-            (Some(path), ..) => host_path(path)?,
-            (_, Some(claimed), _) => claim_path(context.claim(&claimed.claim)?, &mount.name)?,
+        budget.count_work(bound_volume_bytes(context, volume));
+        let claim_reference = claim_reference(context, volume);
+        let source = match (&volume.host_path, &claim_reference, &volume.image) {
+            (Some(path), ..) => host_path_source(path)?,
+            (_, Some(reference), _) => {
+                bound_volume_source(context.bound_volume(&reference.claim)?, &mount.name)?
+            }
             (.., Some(image)) => MountSource::Image(image.reference.clone().unwrap_or_default()),
             _ => MountSource::Volume(mount.name.clone()),
         };
@@ -387,16 +394,16 @@ pub(super) fn mounts(
         check_depth(&sub_path)?;
         check_depth(&mount.mount_path)?;
         // Kubernetes mounts rendered files and images read-only, whatever the mount says.
-        let is_rendered = volume.empty_dir.is_none()
+        let is_always_read_only = volume.empty_dir.is_none()
             && volume.host_path.is_none()
             && volume.nfs.is_none()
-            && claimed.is_none();
-        let is_claim_read_only = claimed.is_some_and(|claimed| claimed.read_only);
+            && claim_reference.is_none();
+        let is_claim_read_only = claim_reference.is_some_and(|reference| reference.read_only);
         let mount = Mount {
             target: mount.mount_path.clone(),
             source,
             sub_path,
-            read_only: is_rendered || is_claim_read_only || mount.read_only == Some(true),
+            read_only: is_always_read_only || is_claim_read_only || mount.read_only == Some(true),
         };
         budget.count_work(mount.bytes());
         mounts.push(mount);
@@ -405,19 +412,22 @@ pub(super) fn mounts(
 }
 
 /// The mount source for the PersistentVolume of a claim.
-fn claim_path(spec: PersistentVolumeSpec, volume: &str) -> Result<MountSource, ConfigError> {
+fn bound_volume_source(
+    spec: PersistentVolumeSpec,
+    volume: &str,
+) -> Result<MountSource, ConfigError> {
     match (spec.local, &spec.host_path) {
         (Some(source), _) => Ok(MountSource::HostPath {
             path: source.path,
             create: false,
         }),
-        (_, Some(source)) => host_path(source),
+        (_, Some(source)) => host_path_source(source),
         _ if spec.nfs.is_some() || spec.csi.is_some() => Ok(MountSource::Volume(volume.to_owned())),
         _ => Err(ConfigError::Volume(volume.to_owned())),
     }
 }
 
-fn host_path(source: &HostPathVolumeSource) -> Result<MountSource, ConfigError> {
+fn host_path_source(source: &HostPathVolumeSource) -> Result<MountSource, ConfigError> {
     let kind = host_path_type(source)?;
     Ok(MountSource::HostPath {
         path: source.path.clone(),

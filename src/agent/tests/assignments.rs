@@ -6,18 +6,18 @@ use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::*;
 use crate::resource::ObjectKey;
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
 impl World {
     pub(super) fn desired_pod(&self, uid: &str) -> DesiredPod {
-        let pod = serde_json::from_value(self.objects[uid].clone()).unwrap();
+        let pod = serde_json::from_value(self.pods[uid].clone()).unwrap();
         DesiredPod::new(pod, self.fresh)
     }
 
-    pub(super) fn maps(&self) -> Vec<(Read, Option<Arc<Data>>)> {
+    pub(super) fn maps(&self) -> Vec<(ReadTarget, Option<Arc<Data>>)> {
         let maps = self.maps.iter().map(|(name, data)| {
             let map: ConfigMap = serde_json::from_value(json!({"data": data})).unwrap();
-            let read = Read::ConfigMap(ObjectKey::new("default", name.as_str()));
+            let read = ReadTarget::ConfigMap(ObjectKey::new("default", name.as_str()));
             (read, Some(Arc::new(map.into())))
         });
         maps.collect()
@@ -33,26 +33,26 @@ fn a_pod_beyond_the_pod_limit_fails_and_the_other_pods_keep_running() {
     });
     let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
     for uid in ["a", "b", "c"] {
-        world.objects.insert(uid.into(), object(uid, spec).unwrap());
+        world.pods.insert(uid.into(), object(uid, spec).unwrap());
     }
     world.feed(world.listing());
     world.send_desired(true, &["b", "c"], Vec::new());
     world.send_desired(false, &["a"], Vec::new());
-    let phase = |world: &World, uid: &str| world.objects[uid]["status"]["phase"].clone();
+    let phase = |world: &World, uid: &str| world.pods[uid]["status"]["phase"].clone();
     assert_eq!(phase(&world, "a"), "Failed");
-    assert_eq!(world.objects["a"]["status"]["reason"], "OutOfpods");
-    // A restarted agent gets all pods at once. The statuses tell the agent which pods were running before.
+    assert_eq!(world.pods["a"]["status"]["reason"], "OutOfpods");
+    // A restarted agent gets all pods at once. The stored statuses tell the agent which pods were running before.
     world.agent = Agent::new(NodeInfo {
         pods_max: 2,
         ..node()
     });
     world.feed(world.listing());
-    world.objects.insert("0".into(), object("0", spec).unwrap());
+    world.pods.insert("0".into(), object("0", spec).unwrap());
     world.send_desired(true, &["0", "a", "b", "c"], Vec::new());
     let phases = ["0", "a", "b", "c"].map(|uid| phase(&world, uid));
     assert_eq!(phases, ["Failed", "Failed", "Running", "Running"]);
     // When a pod is removed, a new pod may take its place.
-    world.objects.insert("d".into(), object("d", spec).unwrap());
+    world.pods.insert("d".into(), object("d", spec).unwrap());
     world.send_desired(false, &["d"], vec!["b".into()]);
     assert_eq!(phase(&world, "d"), "Running");
 }
@@ -60,21 +60,19 @@ fn a_pod_beyond_the_pod_limit_fails_and_the_other_pods_keep_running() {
 #[test]
 fn a_waiting_pod_starts_when_its_config_map_arrives_without_a_pod_update() {
     let mut world = World::new();
-    let from = r#"[{"configMapRef":{"name":"settings"}}]"#;
-    let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1","envFrom":{from}}}]}}"#);
-    world
-        .objects
-        .insert("p".into(), object("p", &spec).unwrap());
+    let env_from = r#"[{"configMapRef":{"name":"settings"}}]"#;
+    let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1","envFrom":{env_from}}}]}}"#);
+    world.pods.insert("p".into(), object("p", &spec).unwrap());
     world.feed(world.listing());
     world.send_desired(true, &["p"], Vec::new());
     let waiting = "/status/containerStatuses/0/state/waiting/reason";
-    let reason = world.objects["p"].pointer(waiting);
+    let reason = world.pods["p"].pointer(waiting);
     assert_eq!(reason, Some(&json!("CreateContainerConfigError")));
     world
         .maps
         .insert("settings".into(), json!({"MODE": "fast"}));
     world.send_desired(false, &[], Vec::new());
-    assert_eq!(world.objects["p"]["status"]["phase"], "Running");
+    assert_eq!(world.pods["p"]["status"]["phase"], "Running");
 }
 
 #[test]
@@ -87,9 +85,7 @@ fn long_rendering_is_spread_over_steps() {
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1"}}],"volumes":{volumes}}}"#);
     let uids: Vec<String> = (0..PODS).map(|n| format!("p{n}")).collect();
     for uid in &uids {
-        world
-            .objects
-            .insert(uid.clone(), object(uid, &spec).unwrap());
+        world.pods.insert(uid.clone(), object(uid, &spec).unwrap());
     }
     world.feed(world.listing());
     let mut input = Input::Desired(Desired {
@@ -128,7 +124,7 @@ fn ticks_for(world: &mut World, mut input: Input) -> usize {
 }
 
 /// A message from the leader that only updates these pods.
-fn delta(world: &World, uids: &[&str]) -> Input {
+fn pod_update(world: &World, uids: &[&str]) -> Input {
     Input::Desired(Desired {
         leader_term: world.leader_term,
         upsert: uids.iter().map(|uid| world.desired_pod(uid)).collect(),
@@ -153,22 +149,20 @@ fn long_rendering_that_fails_is_spread_over_steps() {
     };
     let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
     let spec = json!({ "containers": containers }).to_string();
-    world
-        .objects
-        .insert("p".into(), object("p", &spec).unwrap());
+    world.pods.insert("p".into(), object("p", &spec).unwrap());
     world.feed(world.listing());
     world.send_desired(true, &["p"], Vec::new());
     let waiting = "/status/containerStatuses/9/state/waiting/reason";
-    let reason = world.objects["p"].pointer(waiting);
+    let reason = world.pods["p"].pointer(waiting);
     assert_eq!(reason, Some(&json!("CreateContainerConfigError")));
-    let unchanged = delta(&world, &["p"]);
+    let unchanged = pod_update(&world, &["p"]);
     assert_eq!(
         ticks_for(&mut world, unchanged),
         0,
         "a status change should not cause any rendering"
     );
-    world.objects.get_mut("p").unwrap()["metadata"]["annotations"] = json!({"n": "1"});
-    let annotated = delta(&world, &["p"]);
+    world.pods.get_mut("p").unwrap()["metadata"]["annotations"] = json!({"n": "1"});
+    let annotated = pod_update(&world, &["p"]);
     let ticks = ticks_for(&mut world, annotated);
     assert!((CONTAINERS / 2 - 1..CONTAINERS).contains(&ticks), "{ticks}");
 }
@@ -182,22 +176,21 @@ fn rendering_of_unchanged_files_is_also_spread_over_steps() {
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1"}}],"volumes":{volumes}}}"#);
     let uids = ["a", "b", "c", "d", "e", "f"];
     for uid in uids {
-        world
-            .objects
-            .insert(uid.into(), object(uid, &spec).unwrap());
+        world.pods.insert(uid.into(), object(uid, &spec).unwrap());
     }
     world.feed(world.listing());
     world.send_desired(true, &uids, Vec::new());
     world.feed(Input::Tick);
     for uid in uids {
-        assert_eq!(world.objects[uid]["status"]["phase"], "Running");
-        world.objects.get_mut(uid).unwrap()["metadata"]["annotations"] = json!({"n": "1"});
+        assert_eq!(world.pods[uid]["status"]["phase"], "Running");
+        world.pods.get_mut(uid).unwrap()["metadata"]["annotations"] = json!({"n": "1"});
     }
-    let annotated = delta(&world, &uids);
+    let annotated = pod_update(&world, &uids);
     assert_eq!(ticks_for(&mut world, annotated), 2);
 }
 
-/// The outcomes arrive one after the other, without a tick between them.
+/// The outcomes of ten image pulls arrive without a tick between them. Rendering one container takes half of the limit,
+/// so only two containers may start.
 #[test]
 fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
     const CONTAINERS: usize = 10;
@@ -206,9 +199,7 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
     let container = |n| json!({"name": format!("c{n}"), "image": "i:1", "args": args});
     let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
     let spec = json!({ "containers": containers }).to_string();
-    world
-        .objects
-        .insert("p".into(), object("p", &spec).unwrap());
+    world.pods.insert("p".into(), object("p", &spec).unwrap());
     world.feed(world.listing());
     world.hanging_operation = Some("ensure-image".to_owned());
     world.send_desired(true, &["p"], Vec::new());
@@ -234,12 +225,12 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
 fn pod_host_ip_and_generation_updates() {
     let mut world = World::new();
     let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
-    world.objects.insert("p".into(), object("p", spec).unwrap());
+    world.pods.insert("p".into(), object("p", spec).unwrap());
     world.feed(world.listing());
     for generation in [1, 2] {
-        world.objects.get_mut("p").unwrap()["metadata"]["generation"] = json!(generation);
+        world.pods.get_mut("p").unwrap()["metadata"]["generation"] = json!(generation);
         world.send_desired(generation == 1, &["p"], Vec::new());
-        let status = &world.objects["p"]["status"];
+        let status = &world.pods["p"]["status"];
         assert_eq!(status["hostIP"], "10.0.0.1");
         assert_eq!(status["observedGeneration"], generation);
     }
@@ -259,14 +250,12 @@ fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time(
     let volume = json!({"name": "v", "configMap": {"name": "missing"}});
     let spec = json!({"containers": containers, "volumes": [volume]}).to_string();
     for uid in ["a", "b"] {
-        world
-            .objects
-            .insert(uid.into(), object(uid, &spec).unwrap());
+        world.pods.insert(uid.into(), object(uid, &spec).unwrap());
     }
-    world.objects.get_mut("b").unwrap()["status"] = json!({"startTime": "2026-01-01T00:00:00Z"});
+    world.pods.get_mut("b").unwrap()["status"] = json!({"startTime": "2026-01-01T00:00:00Z"});
     world.feed(world.listing());
     world.send_desired(true, &["a"], Vec::new());
     world.send_desired(false, &["b"], Vec::new());
-    assert_eq!(world.objects["a"]["status"]["phase"], "Pending");
-    assert_eq!(world.objects["b"]["status"]["reason"], "OutOfcontainers");
+    assert_eq!(world.pods["a"]["status"]["phase"], "Pending");
+    assert_eq!(world.pods["b"]["status"]["reason"], "OutOfcontainers");
 }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ContainerState as ApiState, ContainerStatus};
 
 use super::super::{Limits, Report};
 
-/// Formats a report as `pod Running ready [c:running#0]`.
+/// Formats a report as a line such as `pod Running initialized ready c#0:running`.
 pub(super) fn summary(report: &Report) -> String {
     let status = &report.status;
     let is_true = |name: &str| {
@@ -61,6 +61,7 @@ pub(super) fn format_limits(limits: &Limits) -> String {
     text
 }
 
+/// Formats a container as `NAME#RESTARTS:STATE`, followed by `<LAST_STATE` if it has a last state.
 fn container_summary(container: &ContainerStatus) -> String {
     let format_state = |state: &Option<ApiState>| match state.clone().unwrap_or_default() {
         ApiState {

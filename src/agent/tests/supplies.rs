@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 
 use super::words::Words;
 use super::{ScriptError, World};
-use crate::agent::{Input, PodFiles, PodUsage, Resource, Supplies, Supply, Usage};
+use crate::agent::{Input, Measurement, PodDiskUse, PodUsage, Resource, Supply, Usage};
 
 impl World {
-    /// `short RESOURCE AVAILABLE CAPACITY USAGE`
+    /// Runs `short RESOURCE AVAILABLE CAPACITY USAGE`. `USAGE` is JSON: the bytes used, by pod UID and then by
+    /// container or volume name.
     pub(super) fn measure(&mut self, words: &mut Words<'_>) -> Result<(), ScriptError> {
         let resource = match words.word()? {
             "memory" => Resource::Memory,
@@ -20,13 +21,14 @@ impl World {
             available: words.number()?,
             capacity: words.number()?,
         };
-        let used: BTreeMap<String, BTreeMap<String, u64>> = serde_json::from_str(words.word()?)?;
-        let mut supplies = Supplies {
-            left: [(resource, supply)].into(),
-            ..Supplies::default()
+        let bytes_by_pod: BTreeMap<String, BTreeMap<String, u64>> =
+            serde_json::from_str(words.word()?)?;
+        let mut measurement = Measurement {
+            resources: [(resource, supply)].into(),
+            ..Measurement::default()
         };
         let measured_uids = self.agent.pods_to_measure(self.now);
-        for (uid, containers) in used {
+        for (uid, containers) in bytes_by_pod {
             if resource == Resource::Memory {
                 let usage = |bytes| Usage {
                     cpu_nanos: 0,
@@ -36,16 +38,18 @@ impl World {
                     .into_iter()
                     .map(|(name, bytes)| (name, usage(bytes)));
                 let containers = containers.collect();
-                supplies.usage.push(PodUsage { uid, containers });
+                measurement
+                    .container_usage
+                    .push(PodUsage { uid, containers });
             } else if measured_uids.contains(&uid) {
-                let files = PodFiles {
+                let files = PodDiskUse {
                     volumes: containers.clone(),
                     containers,
                 };
-                supplies.files.insert(uid, files);
+                measurement.disk_usage.insert(uid, files);
             }
         }
-        self.feed(Input::Measured(Box::new(supplies)));
+        self.feed(Input::Measured(Box::new(measurement)));
         let shortages = self.agent.shortages(self.now);
         writeln!(self.output, "short of {shortages:?}")?;
         Ok(())

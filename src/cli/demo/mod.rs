@@ -14,10 +14,10 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::problems::{Problems, newest_warning};
-use self::report::{NodeLine, Report};
+use self::problems::{PodProblems, newest_warning};
+use self::report::{NodeSummary, Report};
 use self::visitors::Visitors;
-use super::cluster::{Cluster, Layout, POLL_INTERVAL};
+use super::cluster::{ClusterSettings, LocalCluster, POLL_INTERVAL};
 use super::dev::{self, READY_TIMEOUT};
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
@@ -34,12 +34,10 @@ pub(super) const EXAMPLES: &str = "Examples:
 The demo removes everything that it creates; after a SIGKILL, the next demo or dev does.
 Exit code 0 means that all checks passed.";
 
-/// The path of Deployments.
-const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
-/// The path of events.
-const EVENTS: &str = "/api/v1/namespaces/default/events";
-/// The path of the demo's pods.
-const PODS: &str = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb";
+const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/namespaces/default/deployments";
+const EVENTS_PATH: &str = "/api/v1/namespaces/default/events";
+/// The API path that lists only the demo's pods.
+const PODS_PATH: &str = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb";
 /// Delay between two lists of pods. Listing 100 pods is more work for the cluster than a status request.
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,7 +46,7 @@ const WARNINGS_INTERVAL: Duration = Duration::from_secs(1);
 /// Warnings are shown if the number of running pods has not changed for this long. This must exceed 15 s, the time
 /// after which the pods of a lost node are replaced.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The longest `--deadline`, a day. It prevents overflows when times are added.
+/// The maximum of `--deadline`: one day. The limit prevents an overflow when the deadline is computed.
 const DEADLINE_SECONDS_MAX: u64 = 86_400;
 
 /// Arguments of `kagero demo`.
@@ -58,7 +56,7 @@ pub struct DemoArgs {
     #[arg(long, env = "KAGERO_PODS", value_name = "N", default_value = "30", value_parser = clap::value_parser!(u16).range(1..))]
     pub pods: u16,
     /// Number of nodes to run; at least 3 are needed to keep a majority after losing one
-    #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = nodes)]
+    #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = parse_node_count)]
     pub nodes: usize,
     /// How pods run
     #[command(flatten)]
@@ -72,7 +70,7 @@ pub struct DemoArgs {
         env = "KAGERO_DEADLINE",
         value_name = "SECONDS",
         default_value = "300",
-        value_parser = deadline
+        value_parser = parse_deadline
     )]
     pub deadline: u64,
     /// Log filter for the nodes
@@ -85,8 +83,8 @@ pub struct DemoArgs {
     pub log: String,
 }
 
-fn nodes(text: &str) -> Result<usize, String> {
-    match dev::nodes(text)? {
+fn parse_node_count(text: &str) -> Result<usize, String> {
+    match dev::parse_node_count(text)? {
         count @ (1 | 2) => Err(format!(
             "{count} nodes cannot lose one and keep a majority: expected 3 or more"
         )),
@@ -94,7 +92,7 @@ fn nodes(text: &str) -> Result<usize, String> {
     }
 }
 
-fn deadline(text: &str) -> Result<u64, String> {
+fn parse_deadline(text: &str) -> Result<u64, String> {
     let seconds = text.parse().ok().filter(|seconds| *seconds >= 1);
     seconds
         .filter(|seconds| *seconds <= DEADLINE_SECONDS_MAX)
@@ -113,7 +111,7 @@ impl DemoArgs {
         Ok(())
     }
 
-    /// Why the pods' pages cannot be shown; `None` if they can.
+    /// Why the demo cannot send HTTP requests to its pods (see [`Visitors`]); `None` if it can.
     fn why_no_visitors(&self, runtime: RuntimeChoice) -> Option<&'static str> {
         if self.image.is_some() {
             Some("the demo does not know at which port --image serves")
@@ -127,18 +125,19 @@ impl DemoArgs {
 
     /// Runs the demo, prints the report, and removes everything.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let mut stop = signals::Stop::listen()?;
-        let until = Instant::now() + Duration::from_secs(self.deadline);
+        let mut stop_signals = signals::StopSignals::listen()?;
+        let deadline = Instant::now() + Duration::from_secs(self.deadline);
         let mut entropy = Entropy::from_system();
         let interrupted = |signal| anyhow!("{signal}: stopped");
         let timed_out = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
-        let chosen = stop.or(timeout_at(until, self.containers.choose())).await;
-        let runtime = match chosen.map_err(interrupted)?.map_err(timed_out)? {
+        let choice = timeout_at(deadline, self.containers.choose_runner());
+        let choice = stop_signals.race(choice).await;
+        let runtime = match choice.map_err(interrupted)?.map_err(timed_out)? {
             Runner::ThisProcess(runtime) => runtime,
-            Runner::Helper(helper) => return helper.forward_signals(stop).await,
+            Runner::Helper(helper) => return helper.forward_signals(stop_signals).await,
         };
         let no_visitors_reason = self.why_no_visitors(runtime);
-        let prepared = async {
+        let setup = async {
             leftovers::remove_orphans().await;
             let container = match self.image {
                 Some(_) if runtime == RuntimeChoice::Process => {
@@ -149,46 +148,45 @@ impl DemoArgs {
                 Some(image) => json!({"name": "web", "image": image}),
                 None => edges::demo_container(runtime).await?,
             };
-            let layout = Layout {
+            let settings = ClusterSettings {
                 nodes: self.nodes,
                 runtime,
                 log: self.log,
-                own_ingress_ports: true,
+                has_ingress_ports_per_node: true,
             };
-            let cluster = Cluster::start(layout, &mut entropy).await?;
+            let cluster = LocalCluster::start(settings, &mut entropy).await?;
             anyhow::Ok((cluster, container))
         };
-        let prepared = stop.or(timeout_at(until, prepared)).await;
-        let (cluster, container) = prepared.map_err(interrupted)?.map_err(timed_out)??;
+        let setup = stop_signals.race(timeout_at(deadline, setup)).await;
+        let (cluster, container) = setup.map_err(interrupted)?.map_err(timed_out)??;
         let mut demo = Demo {
             cluster,
             entropy,
             progress: Progress::new(),
             pods: self.pods.into(),
-            until,
+            deadline,
             no_visitors_reason,
         };
-        let steps = timeout_at(until, demo.run_steps(container, runtime));
-        let outcome = match stop.or(steps).await {
+        let steps = timeout_at(deadline, demo.run_steps(container, runtime));
+        let outcome = match stop_signals.race(steps).await {
             Ok(outcome) => outcome.map_err(timed_out).and_then(|outcome| outcome),
             Err(signal) => Err(interrupted(signal)),
         };
         demo.progress.finish();
-        let stopped = stop.clean_up(demo.cluster.stop()).await;
-        let stopped = stopped.context("cleaning up");
+        let clean_up_result = stop_signals.run_clean_up(demo.cluster.stop()).await;
         let report = outcome?;
         super::print(report);
-        stopped
+        clean_up_result.context("cleaning up")
     }
 }
 
 /// The state of a running demo.
 struct Demo {
-    cluster: Cluster,
+    cluster: LocalCluster,
     entropy: Entropy,
     progress: Progress,
     pods: usize,
-    until: Instant,
+    deadline: Instant,
     /// Why no requests are sent to the pods; `None` if they are sent.
     no_visitors_reason: Option<&'static str>,
 }
@@ -203,7 +201,7 @@ struct Pod {
 }
 
 impl Pod {
-    fn read(pod: &Value) -> Self {
+    fn from_json(pod: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let is_not_deleted = pod["metadata"]["deletionTimestamp"].is_null();
         Self {
@@ -218,32 +216,32 @@ impl Pod {
 
 /// Decides when to request the cluster's newest warning: only while the number of running pods does not change.
 struct WarningPoller {
-    newest: Option<String>,
+    warning: Option<String>,
     running_count: usize,
     changed_at: Instant,
-    asked_at: Instant,
+    polled_at: Instant,
 }
 
 impl WarningPoller {
     fn new() -> Self {
         let now = Instant::now();
         Self {
-            newest: None,
+            warning: None,
             running_count: 0,
             changed_at: now,
-            asked_at: now,
+            polled_at: now,
         }
     }
 
     /// Whether to request warnings now.
     fn is_due(&mut self, running_count: usize, now: Instant) -> bool {
         if running_count != self.running_count {
-            (self.running_count, self.changed_at, self.newest) = (running_count, now, None);
+            (self.running_count, self.changed_at, self.warning) = (running_count, now, None);
         }
         let due = now.duration_since(self.changed_at) >= STALL_TIMEOUT
-            && now.duration_since(self.asked_at) >= WARNINGS_INTERVAL;
+            && now.duration_since(self.polled_at) >= WARNINGS_INTERVAL;
         if due {
-            self.asked_at = now;
+            self.polled_at = now;
         }
         due
     }
@@ -261,17 +259,17 @@ impl Demo {
             ..Report::default()
         };
         let started_at = Instant::now();
-        self.progress.step("starting the cluster");
-        let ready_by = (started_at + READY_TIMEOUT).min(self.checks_until());
+        self.progress.start_step("starting the cluster");
+        let ready_by = (started_at + READY_TIMEOUT).min(self.check_deadline());
         let status = self.cluster.wait_until_ready(ready_by).await?;
-        report.formed = started_at.elapsed();
+        report.formation_time = started_at.elapsed();
         self.report_step(
             &format!(
                 "{} nodes, {} leads",
                 self.cluster.nodes.len(),
                 status.leader
             ),
-            report.formed,
+            report.formation_time,
         );
         self.deploy(container, &mut report).await?;
         let (leader, term) = (status.leader, status.term);
@@ -279,45 +277,47 @@ impl Demo {
             .cluster
             .index(&leader)
             .context("the leader is not one of the demo's nodes")?;
-        let before = self.list_pods(lost_index).await?;
+        let pods_before = self.list_pods(lost_index).await?;
         let visitors = match self.no_visitors_reason {
             None => Ok(self.start_visitors(lost_index).await?),
-            Some(why) => Err(why),
+            Some(reason) => Err(reason),
         };
-        let killed_at = self.lose_machine(lost_index, term, &mut report).await?;
-        self.wait_for_replacements(lost_index, &before, killed_at, &mut report)
+        let killed_at = self.kill_leader(lost_index, term, &mut report).await?;
+        self.wait_for_replacements(lost_index, &pods_before, killed_at, &mut report)
             .await?;
         self.restart_machine(lost_index, &mut report).await?;
-        report.visits = visitors.map(Visitors::finish);
-        report.machines = self.node_lines(lost_index).await?;
+        report.request_counts = visitors.map(Visitors::finish);
+        report.nodes = self.node_summaries(lost_index).await?;
         Ok(report)
     }
 
     async fn deploy(&self, container: Value, report: &mut Report) -> anyhow::Result<()> {
         let started_at = Instant::now();
         let deployment = deployment(self.pods, container);
-        let created = self.cluster.client(0).post(DEPLOYMENTS, &deployment).await;
+        let client = self.cluster.client(0);
+        let created = client.post(DEPLOYMENTS_PATH, &deployment).await;
         created.context("creating the Deployment")?;
         let count_running = |pods: &[Pod]| pods.iter().filter(|pod| pod.running).count();
         self.wait_for_pods(0, "pods running", count_running).await?;
-        report.deployed = started_at.elapsed();
-        self.report_step(&format!("{} pods running", self.pods), report.deployed);
+        report.deployment_time = started_at.elapsed();
+        let label = format!("{} pods running", self.pods);
+        self.report_step(&label, report.deployment_time);
         Ok(())
     }
 
     /// Creates a Service and an Ingress for the pods, and starts to send requests through both.
     async fn start_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
-        self.progress.step("a Service and an Ingress");
+        self.progress.start_step("a Service and an Ingress");
         let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
-        for page in visitors.first_pages(self.checks_until()).await? {
-            self.progress.done(&page);
+        for page in visitors.wait_for_first_pages(self.check_deadline()).await? {
+            self.progress.show_result(&page);
         }
         visitors.start();
         Ok(visitors)
     }
 
-    /// Kills the leader's process and its pods. Returns the time of the kill, once another node leads.
-    async fn lose_machine(
+    /// Kills the leader's process and its pods, and waits for a new leader. Returns the time of the kill.
+    async fn kill_leader(
         &mut self,
         lost_index: usize,
         term: u64,
@@ -329,22 +329,22 @@ impl Demo {
         let killed_at = Instant::now();
         self.cluster.kill_process(lost_index).await?;
         self.progress
-            .done(&format!("killed {} and its pods: it led", report.lost_node));
-        self.progress.step("electing a leader");
-        let (wiped, elected) = tokio::join!(
+            .show_result(&format!("killed {} and its pods: it led", report.lost_node));
+        self.progress.start_step("electing a leader");
+        let (removal_result, election_result) = tokio::join!(
             self.cluster.remove_pods(lost_index),
             self.wait_for_leader(lost_index, term, killed_at)
         );
-        wiped?;
-        let (leader, took) = elected?;
+        removal_result?;
+        let (leader, took) = election_result?;
         self.report_step(&format!("{leader} leads"), took);
         report.new_leader = leader;
-        report.election = took;
+        report.election_time = took;
         Ok(killed_at)
     }
 
-    /// Waits for a leader with a higher term, according to any survivor. Returns its name, and how long the election
-    /// took.
+    /// Waits until a surviving node reports a leader with a higher term. Returns the leader's name, and how long the
+    /// election took.
     async fn wait_for_leader(
         &self,
         lost_index: usize,
@@ -355,7 +355,7 @@ impl Demo {
         loop {
             for index in (0..self.cluster.nodes.len()).filter(|index| *index != lost_index) {
                 let Ok(status) = self.cluster.status(index).await else {
-                    continue; // it knows no leader yet
+                    continue; // this node does not know a leader yet
                 };
                 if status.term > term && status.leader != *lost_name {
                     return Ok((status.leader, since.elapsed()));
@@ -384,12 +384,12 @@ impl Demo {
         let after = self
             .wait_for_pods(via_node, "pods running elsewhere", count_running)
             .await?;
-        report.healed = killed_at.elapsed();
+        report.recovery_time = killed_at.elapsed();
         report.pods_lost = before.iter().filter(|pod| pod.node == *lost_name).count();
         report.pods_replaced = count_replaced(before, &after, lost_name)?;
         self.report_step(
             &format!("{} pods replaced", report.pods_replaced),
-            report.healed,
+            report.recovery_time,
         );
         Ok(())
     }
@@ -398,19 +398,19 @@ impl Demo {
     async fn restart_machine(&mut self, index: usize, report: &mut Report) -> anyhow::Result<()> {
         let started_at = Instant::now();
         self.progress
-            .step(&format!("{} comes back, empty", report.lost_node));
+            .start_step(&format!("{} comes back, empty", report.lost_node));
         self.cluster.start_machine(index, &mut self.entropy)?;
-        let status = self.cluster.wait_until_ready(self.checks_until()).await?;
-        report.rejoined = started_at.elapsed();
+        let status = self.cluster.wait_until_ready(self.check_deadline()).await?;
+        report.rejoin_time = started_at.elapsed();
         report.voters = status.voters_wanted;
         self.report_step(
             &format!("{} of {0} voters again", report.voters),
-            report.rejoined,
+            report.rejoin_time,
         );
         Ok(())
     }
 
-    async fn node_lines(&self, via_node: usize) -> anyhow::Result<Vec<NodeLine>> {
+    async fn node_summaries(&self, via_node: usize) -> anyhow::Result<Vec<NodeSummary>> {
         let pods = self.list_pods(via_node).await?;
         let running = pods.iter().filter(|pod| pod.running).count();
         ensure!(
@@ -420,7 +420,7 @@ impl Demo {
         );
         let line = |node: &super::cluster::LocalNode| {
             let usage = node.usage();
-            Ok(NodeLine {
+            Ok(NodeSummary {
                 name: node.name.clone(),
                 pods: pods.iter().filter(|pod| pod.node == node.name).count(),
                 usage: usage.with_context(|| format!("{} does not run at the end", node.name))?,
@@ -429,37 +429,37 @@ impl Demo {
         self.cluster.nodes.iter().map(line).collect()
     }
 
-    /// Lists the pods until `count` returns the wanted number of pods. Returns the last list.
+    /// Lists the pods repeatedly, until `count` returns the wanted number of pods. Returns the last list.
     async fn wait_for_pods(
         &self,
         via_node: usize,
-        what: &str,
+        label: &str,
         count: impl Fn(&[Pod]) -> usize,
     ) -> anyhow::Result<Vec<Pod>> {
         let mut last_problem = "the API has not answered yet".to_owned();
         let mut request_error = None;
-        let mut problems = Problems::default();
-        let mut warning = WarningPoller::new();
+        let mut problems = PodProblems::default();
+        let mut poller = WarningPoller::new();
         loop {
-            match self.list_objects(via_node, PODS).await {
+            match self.list_objects(via_node, PODS_PATH).await {
                 Ok(objects) => {
-                    let pods: Vec<_> = objects.iter().map(Pod::read).collect();
+                    let pods: Vec<_> = objects.iter().map(Pod::from_json).collect();
                     let running_count = count(&pods);
-                    self.progress.count(what, running_count, self.pods);
+                    self.progress.show_count(label, running_count, self.pods);
                     if running_count == self.pods {
                         return Ok(pods);
                     }
                     let now = Instant::now();
-                    let mut why = problems.observe_pods(&objects, now);
-                    if warning.is_due(running_count, now) && why.is_none() {
-                        let events = self.list_objects(via_node, EVENTS).await;
-                        warning.newest = events.ok().and_then(|events| newest_warning(&events));
+                    let mut reason = problems.observe_pods(&objects, now);
+                    if poller.is_due(running_count, now) && reason.is_none() {
+                        let events = self.list_objects(via_node, EVENTS_PATH).await;
+                        poller.warning = events.ok().and_then(|events| newest_warning(&events));
                     }
-                    why = why.or_else(|| warning.newest.clone());
-                    self.progress.set_wait_reason(why.as_deref());
+                    reason = reason.or_else(|| poller.warning.clone());
+                    self.progress.set_wait_reason(reason.as_deref());
                     last_problem = format!("{running_count} of {}", self.pods);
-                    if let Some(why) = why {
-                        last_problem = format!("{last_problem}; {why}");
+                    if let Some(reason) = reason {
+                        last_problem = format!("{last_problem}; {reason}");
                     }
                     if problems.should_give_up(now) {
                         bail!("no pod can run: {last_problem}");
@@ -471,14 +471,14 @@ impl Demo {
                 Some(error) => format!("{error} (before: {last_problem})"),
                 None => last_problem.clone(),
             };
-            self.sleep_or_time_out(LIST_INTERVAL, &format!("{what}: {problem}"))
+            self.sleep_or_time_out(LIST_INTERVAL, &format!("{label}: {problem}"))
                 .await?;
         }
     }
 
     async fn list_pods(&self, via_node: usize) -> anyhow::Result<Vec<Pod>> {
-        let pods = self.list_objects(via_node, PODS).await?;
-        Ok(pods.iter().map(Pod::read).collect())
+        let pods = self.list_objects(via_node, PODS_PATH).await?;
+        Ok(pods.iter().map(Pod::from_json).collect())
     }
 
     async fn list_objects(&self, via_node: usize, path: &str) -> anyhow::Result<Vec<Value>> {
@@ -486,23 +486,24 @@ impl Demo {
         Ok(items(&list).to_vec())
     }
 
-    /// The deadline for checks. It is just before the demo's deadline, which leaves time to report what is missing.
-    fn checks_until(&self) -> Instant {
-        self.until - LIST_INTERVAL
+    /// The deadline for the demo's checks. It is just before the demo's deadline, which leaves time to report what is
+    /// missing.
+    fn check_deadline(&self) -> Instant {
+        self.deadline - LIST_INTERVAL
     }
 
-    /// Sleeps for `time`. If that would pass the deadline, fails instead, with `missing` in the error message.
-    async fn sleep_or_time_out(&self, time: Duration, missing: &str) -> anyhow::Result<()> {
-        if Instant::now() + time >= self.checks_until() {
-            bail!("out of time: {missing}");
+    /// Sleeps for `time`. If that would pass the deadline, fails instead, with `problem` in the error message.
+    async fn sleep_or_time_out(&self, time: Duration, problem: &str) -> anyhow::Result<()> {
+        if Instant::now() + time >= self.check_deadline() {
+            bail!("out of time: {problem}");
         }
         sleep(time).await;
         Ok(())
     }
 
-    fn report_step(&self, what: &str, took: Duration) {
+    fn report_step(&self, label: &str, took: Duration) {
         self.progress
-            .done(&format!("{what} ({:.2} s)", took.as_secs_f64()));
+            .show_result(&format!("{label} ({:.2} s)", took.as_secs_f64()));
     }
 }
 
@@ -520,8 +521,8 @@ fn count_replaced(before: &[Pod], after: &[Pod], lost_name: &str) -> anyhow::Res
             pod.node
         );
     }
-    let old: BTreeSet<_> = before.iter().map(|pod| &pod.uid).collect();
-    let is_new = |pod: &&Pod| pod.running && !old.contains(&pod.uid);
+    let old_uids: BTreeSet<_> = before.iter().map(|pod| &pod.uid).collect();
+    let is_new = |pod: &&Pod| pod.running && !old_uids.contains(&pod.uid);
     Ok(after.iter().filter(is_new).count())
 }
 
@@ -561,23 +562,23 @@ mod tests {
             "metadata": {"uid": "u"}, "spec": {"nodeName": "n1"},
             "status": {"phase": "Running", "conditions": ready},
         });
-        assert_eq!(Pod::read(&object), pod("u", "n1", true));
+        assert_eq!(Pod::from_json(&object), pod("u", "n1", true));
         object["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-        assert!(!Pod::read(&object).running);
+        assert!(!Pod::from_json(&object).running);
         object["metadata"]["deletionTimestamp"] = Value::Null;
         object["status"]["conditions"][0]["status"] = json!("False");
-        assert!(!Pod::read(&object).running);
+        assert!(!Pod::from_json(&object).running);
     }
 
     #[test]
     fn replacements_are_counted_and_a_changed_survivor_is_an_error() {
         let before = [pod("a", "n1", true), pod("b", "n2", true)];
-        let healed = [
+        let recovered = [
             pod("c", "n2", true),
             pod("b", "n2", true),
             pod("a", "n1", false),
         ];
-        assert_eq!(count_replaced(&before, &healed, "n1").unwrap(), 1);
+        assert_eq!(count_replaced(&before, &recovered, "n1").unwrap(), 1);
         let disturbed = [pod("c", "n2", true), pod("d", "n2", true)];
         let error = count_replaced(&before, &disturbed, "n1")
             .unwrap_err()
@@ -587,8 +588,8 @@ mod tests {
 
     #[test]
     fn too_few_nodes_are_refused() {
-        assert!(nodes("2").unwrap_err().contains("majority"));
-        assert!(nodes("101").is_err());
-        assert_eq!(nodes("5"), Ok(5));
+        assert!(parse_node_count("2").unwrap_err().contains("majority"));
+        assert!(parse_node_count("101").is_err());
+        assert_eq!(parse_node_count("5"), Ok(5));
     }
 }

@@ -1,4 +1,4 @@
-//! [`Problems`]: explains in one line why pods do not run. The line has the most frequent waiting reason of the pods,
+//! [`PodProblems`]: explains in one line why pods do not run. The line has the most frequent waiting reason of the pods,
 //! or the cluster's newest warning.
 //!
 //! A pod that is still being created does not count as a problem.
@@ -9,54 +9,58 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// The demo gives up if no pod could pull its image for this long. A pull is repeated after 10 s, and again 20 s later.
+/// The demo gives up if no pod could pull its image for this long. The time allows for two retries: a node retries a
+/// pull after 10 s, and again 20 s later.
 pub const NO_IMAGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Reasons of containers whose image could not be pulled.
+/// The waiting reasons of containers whose image could not be pulled.
 const PULL_FAILURE_REASONS: [&str; 4] = [
     "ErrImagePull",
     "ImagePullBackOff",
     "InvalidImageName",
     "ErrImageNeverPull",
 ];
-/// Reasons of containers that are being created.
+/// The waiting reasons of containers that are being created.
 const CREATING_REASONS: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 /// How many characters of a message are shown at most. A message from a container engine may fill a page.
 const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The problems of the pods that should run.
 #[derive(Debug, Default)]
-pub struct Problems {
+pub struct PodProblems {
     /// Uids of the pods whose image could not be pulled.
-    without_image: BTreeSet<String>,
-    /// Since when all pods have been without an image.
+    pods_without_image: BTreeSet<String>,
+    /// The time since which no pod could pull its image; `None` while at least one pod has no such problem.
     no_image_since: Option<Instant>,
 }
 
-impl Problems {
-    /// Takes a list of pods. Returns the most frequent problem as `2 pods: REASON: message`.
+impl PodProblems {
+    /// Records which of the pods cannot pull their image. Returns the most frequent problem, in the form
+    /// `2 pods: REASON: message`.
     pub fn observe_pods(&mut self, pods: &[Value], now: Instant) -> Option<String> {
-        let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut messages_by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         let mut all_lack_image = true;
         for pod in pods {
             let uid = pod["metadata"]["uid"].as_str().unwrap_or_default();
             let waiting = waiting_reason(pod);
             if let Some((reason, message)) = waiting {
-                reasons.entry(reason).or_default().push(message);
+                messages_by_reason.entry(reason).or_default().push(message);
                 if PULL_FAILURE_REASONS.contains(&reason) {
-                    self.without_image.insert(uid.to_owned());
+                    self.pods_without_image.insert(uid.to_owned());
                 }
             }
-            if has_begun(pod) {
-                self.without_image.remove(uid);
+            if has_started_container(pod) {
+                self.pods_without_image.remove(uid);
             }
-            all_lack_image &= self.without_image.contains(uid);
+            all_lack_image &= self.pods_without_image.contains(uid);
         }
         if !all_lack_image || pods.is_empty() {
             self.no_image_since = None;
         } else if self.no_image_since.is_none() {
             self.no_image_since = Some(now);
         }
-        let (reason, messages) = reasons.iter().max_by_key(|(_, messages)| messages.len())?;
+        let (reason, messages) = messages_by_reason
+            .iter()
+            .max_by_key(|(_, messages)| messages.len())?;
         let message = messages.last().copied().unwrap_or_default();
         Some(format_problem(messages.len(), reason, message))
     }
@@ -93,7 +97,7 @@ fn waiting_reason(pod: &Value) -> Option<(&str, &str)> {
     })
 }
 
-fn has_begun(pod: &Value) -> bool {
+fn has_started_container(pod: &Value) -> bool {
     let containers = pod["status"]["containerStatuses"].as_array();
     containers.into_iter().flatten().any(|container| {
         let state = &container["state"];
@@ -135,7 +139,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_most_frequent_waiting_reason_is_reported() {
         let now = Instant::now();
-        let mut problems = Problems::default();
+        let mut problems = PodProblems::default();
         let creating = waiting("a", "ContainerCreating");
         assert_eq!(
             problems.observe_pods(std::slice::from_ref(&creating), now),
@@ -154,25 +158,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_demo_gives_up_when_no_pod_can_pull_its_image() {
         let started_at = Instant::now();
-        let mut problems = Problems::default();
-        let one = waiting("a", "ErrImagePull");
+        let mut problems = PodProblems::default();
+        let pod_a = waiting("a", "ErrImagePull");
         let _ = problems.observe_pods(
-            &[one.clone(), waiting("b", "ContainerCreating")],
+            &[pod_a.clone(), waiting("b", "ContainerCreating")],
             started_at,
         );
         assert!(
             !problems.should_give_up(started_at + NO_IMAGE_TIMEOUT),
             "the demo should not give up while pod b may still get its image"
         );
-        let all = [one, waiting("b", "ImagePullBackOff")];
-        let _ = problems.observe_pods(&all, started_at);
+        let both_failing = [pod_a, waiting("b", "ImagePullBackOff")];
+        let _ = problems.observe_pods(&both_failing, started_at);
         // While a pull is repeated, the container counts as being created.
-        let retrying = [waiting("a", "ContainerCreating"), all[1].clone()];
+        let retrying = [waiting("a", "ContainerCreating"), both_failing[1].clone()];
         let _ = problems.observe_pods(&retrying, started_at + NO_IMAGE_TIMEOUT / 2);
         assert!(!problems.should_give_up(started_at + NO_IMAGE_TIMEOUT / 2));
         assert!(problems.should_give_up(started_at + NO_IMAGE_TIMEOUT));
-        let runs = [pod("a", json!({"running": {}})), all[1].clone()];
-        let _ = problems.observe_pods(&runs, started_at + NO_IMAGE_TIMEOUT);
+        let one_running = [pod("a", json!({"running": {}})), both_failing[1].clone()];
+        let _ = problems.observe_pods(&one_running, started_at + NO_IMAGE_TIMEOUT);
         assert!(!problems.should_give_up(started_at + NO_IMAGE_TIMEOUT * 2));
     }
 

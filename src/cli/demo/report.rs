@@ -1,11 +1,11 @@
-//! [`Report`]: the results of the demo, for people.
+//! [`Report`]: the results of the demo, and their human-readable form.
 
 use std::fmt;
 use std::time::Duration;
 
-use super::visitors::Visits;
+use super::visitors::RequestCounts;
 use crate::cli::RuntimeChoice;
-use crate::cli::machine::Usage;
+use crate::cli::machine::ProcessUsage;
 
 /// The results, in the order of the steps.
 #[derive(Debug)]
@@ -15,41 +15,41 @@ pub struct Report {
     /// The wanted number of pods.
     pub pods: usize,
     /// Time from the start of the processes until there were enough voters.
-    pub formed: Duration,
+    pub formation_time: Duration,
     /// Time from the creation of the Deployment until all pods ran.
-    pub deployed: Duration,
+    pub deployment_time: Duration,
     /// The node whose machine was lost.
     pub lost_node: String,
     /// The node that was elected leader after the loss.
     pub new_leader: String,
     /// Time from the SIGKILL until the API of a surviving node named a new leader.
-    pub election: Duration,
+    pub election_time: Duration,
     /// How many pods the lost machine had.
     pub pods_lost: usize,
     /// How many pods were created to replace the lost pods.
     pub pods_replaced: usize,
     /// Time from the SIGKILL until all pods ran on surviving machines.
-    pub healed: Duration,
+    pub recovery_time: Duration,
     /// Time from the restart of the lost machine until there were enough voters.
-    pub rejoined: Duration,
+    pub rejoin_time: Duration,
     /// The number of voters.
     pub voters: usize,
     /// Counts of the requests through the Service and through the Ingress, from before the kill to the end of the demo.
     /// The error says why no requests were sent.
-    pub visits: Result<[Visits; 2], &'static str>,
-    /// The nodes at the end.
-    pub machines: Vec<NodeLine>,
+    pub request_counts: Result<[RequestCounts; 2], &'static str>,
+    /// The state of each node at the end of the demo.
+    pub nodes: Vec<NodeSummary>,
 }
 
 /// The state of a node at the end of the demo.
 #[derive(Debug)]
-pub struct NodeLine {
+pub struct NodeSummary {
     /// The node's name.
     pub name: String,
-    /// How many pods it has.
+    /// The number of pods on the node.
     pub pods: usize,
     /// The resource usage of the node's `kagero` process.
-    pub usage: Usage,
+    pub usage: ProcessUsage,
 }
 
 impl Default for Report {
@@ -57,23 +57,24 @@ impl Default for Report {
         Self {
             runtime: RuntimeChoice::Auto,
             pods: 0,
-            formed: Duration::ZERO,
-            deployed: Duration::ZERO,
+            formation_time: Duration::ZERO,
+            deployment_time: Duration::ZERO,
             lost_node: String::new(),
             new_leader: String::new(),
-            election: Duration::ZERO,
+            election_time: Duration::ZERO,
             pods_lost: 0,
             pods_replaced: 0,
-            healed: Duration::ZERO,
-            rejoined: Duration::ZERO,
+            recovery_time: Duration::ZERO,
+            rejoin_time: Duration::ZERO,
             voters: 0,
-            visits: Ok([Visits::default(); 2]),
-            machines: Vec::new(),
+            request_counts: Ok([RequestCounts::default(); 2]),
+            nodes: Vec::new(),
         }
     }
 }
 
 impl Report {
+    /// The rows of the summary, each as a label and a text.
     fn rows(&self) -> [(&'static str, String); 6] {
         let Self {
             pods,
@@ -84,35 +85,45 @@ impl Report {
             voters,
             ..
         } = self;
-        let nodes = self.machines.len();
+        let node_count = self.nodes.len();
         let runtime = format!("{:?}", self.runtime).to_lowercase();
-        let [formed, deployed, election, healed, rejoined] = [
-            self.formed,
-            self.deployed,
-            self.election,
-            self.healed,
-            self.rejoined,
+        let [
+            formation_time,
+            deployment_time,
+            election_time,
+            recovery_time,
+            rejoin_time,
+        ] = [
+            self.formation_time,
+            self.deployment_time,
+            self.election_time,
+            self.recovery_time,
+            self.rejoin_time,
         ]
         .map(|time| format!("{:.2} s", time.as_secs_f64()));
-        let killed = format!("{lost_node}, the leader, by SIGKILL, and its {pods_lost} pods");
-        let recovery =
-            format!("{pods_replaced} pods replaced, all {pods} running {healed} after the kill");
-        let quorum = format!(
-            "{voters} of {voters} voters {rejoined} after {lost_node} was started again, empty"
+        let loss_text = format!("{lost_node}, the leader, by SIGKILL, and its {pods_lost} pods");
+        let recovery_text = format!(
+            "{pods_replaced} pods replaced, all {pods} running {recovery_time} after the kill"
+        );
+        let quorum_text = format!(
+            "{voters} of {voters} voters {rejoin_time} after {lost_node} was started again, empty"
         );
         [
             (
                 "cluster",
-                format!("{nodes} nodes ({runtime}), formed in {formed}"),
+                format!("{node_count} nodes ({runtime}), formed in {formation_time}"),
             ),
-            ("deployed", format!("{pods} pods running after {deployed}")),
-            ("lost", killed),
+            (
+                "deployed",
+                format!("{pods} pods running after {deployment_time}"),
+            ),
+            ("lost", loss_text),
             (
                 "election",
-                format!("{new_leader} led {election} after the kill"),
+                format!("{new_leader} led {election_time} after the kill"),
             ),
-            ("whole", recovery),
-            ("quorum", quorum),
+            ("whole", recovery_text),
+            ("quorum", quorum_text),
         ]
     }
 }
@@ -123,17 +134,19 @@ impl fmt::Display for Report {
         for (name, value) in self.rows() {
             writeln!(f, "  {name:<9} {value}")?;
         }
-        match self.visits {
-            Ok(visits) => {
-                for (route, visits) in ["Service", "Ingress"].into_iter().zip(visits) {
-                    let Visits {
+        match self.request_counts {
+            Ok(request_counts) => {
+                for (route, request_counts) in
+                    ["Service", "Ingress"].into_iter().zip(request_counts)
+                {
+                    let RequestCounts {
                         requests,
-                        repeated,
+                        retried,
                         failed,
-                    } = visits;
+                    } = request_counts;
                     writeln!(
                         f,
-                        "  {route:<9} {failed} of {requests} requests failed meanwhile; {repeated} had to be tried again"
+                        "  {route:<9} {failed} of {requests} requests failed meanwhile; {retried} had to be tried again"
                     )?;
                 }
             }
@@ -141,7 +154,7 @@ impl fmt::Display for Report {
         }
         let (node, pods, memory, written) = ("node", "pods", "memory", "written to disk");
         writeln!(f, "\n  {node:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
-        for NodeLine { name, pods, usage } in &self.machines {
+        for NodeSummary { name, pods, usage } in &self.nodes {
             let memory = format!("{:.1} MB", usage.resident_bytes as f64 / 1e6);
             let written = format!("{} bytes", usage.disk_written_bytes);
             writeln!(f, "  {name:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
@@ -165,15 +178,15 @@ mod tests {
             pods: 30,
             lost_node: "n2".into(),
             new_leader: "n3".into(),
-            election: Duration::from_millis(312),
+            election_time: Duration::from_millis(312),
             pods_lost: 10,
             pods_replaced: 10,
-            healed: Duration::from_millis(16_040),
+            recovery_time: Duration::from_millis(16_040),
             voters: 3,
-            machines: vec![NodeLine {
+            nodes: vec![NodeSummary {
                 name: "n1".into(),
                 pods: 15,
-                usage: Usage {
+                usage: ProcessUsage {
                     resident_bytes: 14_200_000,
                     disk_written_bytes: 0,
                 },

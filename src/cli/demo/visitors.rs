@@ -11,28 +11,29 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::client::Client;
-use crate::cli::cluster::Cluster;
+use crate::cli::cluster::LocalCluster;
 use crate::cli::edges;
 
-const SERVICES: &str = "/api/v1/namespaces/default/services";
-const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
+const SERVICES_PATH: &str = "/api/v1/namespaces/default/services";
+const INGRESSES_PATH: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
 /// Time between two requests of a visitor, and between two tries of one request.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 /// A try without an answer in this time has failed.
 const TRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a request is tried. Until the cluster notices the lost machine, the Service sends about every third try
-/// to a dead pod.
+/// The maximum number of tries of one request. Until the cluster notices the lost machine, the Service sends about
+/// every third try to a dead pod.
 const TRIES_MAX: usize = 20;
-/// A new Service and a new Ingress must lead to a pod within this time. They usually need less than a second.
+/// A new Service and a new Ingress must deliver a page from a pod within this time. They usually need less than a
+/// second.
 const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The counts of a visitor's requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Visits {
+pub struct RequestCounts {
     /// All requests.
     pub requests: usize,
     /// Requests whose first try failed.
-    pub repeated: usize,
+    pub retried: usize,
     /// Requests for which all tries failed.
     pub failed: usize,
 }
@@ -41,16 +42,16 @@ pub struct Visits {
 struct Visitor {
     clients: Vec<Client>,
     current_index: Cell<usize>,
-    visits: Cell<Visits>,
+    request_counts: Cell<RequestCounts>,
 }
 
 impl Visitor {
-    fn new(addresses: impl IntoIterator<Item = String>, first: usize) -> Rc<Self> {
-        let client = |address| Client::new(edges::network(), address).with_deadline(TRY_TIMEOUT);
+    fn new(addresses: impl IntoIterator<Item = String>, first_index: usize) -> Rc<Self> {
+        let client = |address| Client::new(edges::network(), address).with_timeout(TRY_TIMEOUT);
         Rc::new(Self {
             clients: addresses.into_iter().map(client).collect(),
-            current_index: Cell::new(first),
-            visits: Cell::default(),
+            current_index: Cell::new(first_index),
+            request_counts: Cell::default(),
         })
     }
 
@@ -58,7 +59,7 @@ impl Visitor {
         &self.clients[self.current_index.get() % self.clients.len()]
     }
 
-    /// Makes one request, with all its tries.
+    /// Makes one request, retries it after failures, and counts the result.
     async fn visit(&self) {
         let mut failures = 0;
         while failures < TRIES_MAX && self.client().text("/").await.is_err() {
@@ -66,11 +67,11 @@ impl Visitor {
             self.current_index.set(self.current_index.get() + 1);
             sleep(REQUEST_INTERVAL).await;
         }
-        let mut visits = self.visits.get();
-        visits.requests += 1;
-        visits.repeated += usize::from(failures > 0);
-        visits.failed += usize::from(failures == TRIES_MAX);
-        self.visits.set(visits);
+        let mut request_counts = self.request_counts.get();
+        request_counts.requests += 1;
+        request_counts.retried += usize::from(failures > 0);
+        request_counts.failed += usize::from(failures == TRIES_MAX);
+        self.request_counts.set(request_counts);
     }
 }
 
@@ -81,14 +82,14 @@ pub struct Visitors {
 }
 
 impl Visitors {
-    /// Creates the Service and the Ingress. Requests to the Ingress first go to the node with the index `first`.
-    pub async fn prepare(cluster: &Cluster, first: usize) -> anyhow::Result<Self> {
+    /// Creates the Service and the Ingress. Requests to the Ingress first go to the node with the index `first_index`.
+    pub async fn prepare(cluster: &LocalCluster, first_index: usize) -> anyhow::Result<Self> {
         let (api, metadata) = (cluster.client(0), json!({"name": "web"}));
         let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]});
         let service =
             json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
         let service = api
-            .post(SERVICES, &service)
+            .post(SERVICES_PATH, &service)
             .await
             .context("creating the Service")?;
         let address = service["spec"]["clusterIP"]
@@ -96,28 +97,28 @@ impl Visitors {
             .context("the Service has no address")?;
         let spec = json!({"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}});
         let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec});
-        api.post(INGRESSES, &ingress)
+        api.post(INGRESSES_PATH, &ingress)
             .await
             .context("creating the Ingress")?;
-        let nodes = cluster.nodes.iter().map(|node| node.ingress[0].clone());
+        let ingress_addresses = cluster.nodes.iter().map(|node| node.ingress[0].clone());
         Ok(Self {
             visitors: [
                 Visitor::new([format!("{address}:80")], 0),
-                Visitor::new(nodes, first),
+                Visitor::new(ingress_addresses, first_index),
             ],
             tasks: Vec::new(),
         })
     }
 
     /// Waits until each visitor gets a page. Returns one line per visitor, with the name of the pod that answered.
-    pub async fn first_pages(&self, until: Instant) -> anyhow::Result<Vec<String>> {
-        let until = until.min(Instant::now() + FIRST_PAGE_TIMEOUT);
+    pub async fn wait_for_first_pages(&self, deadline: Instant) -> anyhow::Result<Vec<String>> {
+        let deadline = deadline.min(Instant::now() + FIRST_PAGE_TIMEOUT);
         let mut lines = Vec::new();
         for (route, visitor) in ["Service", "Ingress"].into_iter().zip(&self.visitors) {
             let page = loop {
                 match visitor.client().text("/").await {
                     Ok(page) => break page,
-                    Err(error) if Instant::now() >= until => {
+                    Err(error) if Instant::now() >= deadline => {
                         bail!("no page through the {route}: {error}")
                     }
                     Err(_) => sleep(REQUEST_INTERVAL).await,
@@ -142,8 +143,10 @@ impl Visitors {
     }
 
     /// Stops both visitors. Returns the request counts for the Service and for the Ingress.
-    pub fn finish(self) -> [Visits; 2] {
-        self.visitors.each_ref().map(|visitor| visitor.visits.get())
+    pub fn finish(self) -> [RequestCounts; 2] {
+        self.visitors
+            .each_ref()
+            .map(|visitor| visitor.request_counts.get())
     }
 }
 
@@ -159,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    /// No program listens there.
+    /// An address at which no program listens.
     const DEAD_ADDRESS: &str = "127.0.0.1:1";
 
     #[actix::test]
@@ -174,16 +177,18 @@ mod tests {
                 client.write_all(page).await.unwrap();
             }
         });
-        for (second, repeated, failed) in [(live_address, 1, 0), (DEAD_ADDRESS.to_owned(), 2, 2)] {
-            let visitor = Visitor::new([DEAD_ADDRESS.to_owned(), second], 0);
+        for (second_address, retried, failed) in
+            [(live_address, 1, 0), (DEAD_ADDRESS.to_owned(), 2, 2)]
+        {
+            let visitor = Visitor::new([DEAD_ADDRESS.to_owned(), second_address], 0);
             visitor.visit().await;
             visitor.visit().await;
-            let expected = Visits {
+            let expected = RequestCounts {
                 requests: 2,
-                repeated,
+                retried,
                 failed,
             };
-            assert_eq!(visitor.visits.get(), expected);
+            assert_eq!(visitor.request_counts.get(), expected);
         }
     }
 }

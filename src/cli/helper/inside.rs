@@ -14,7 +14,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
 use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};
 
-use super::{FILE_COUNT, Request, STARTED};
+use super::{FD_COUNT, Request, STARTED};
 use crate::env::node_network::NETWORK_CAPABILITIES;
 
 /// Arguments of `kagero helper`.
@@ -39,13 +39,16 @@ impl HelperArgs {
 fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
     let stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
     // If the user's process has ended, another user may have created a socket with the same name.
-    let owner = rustix::net::sockopt::socket_peercred(&stream)?.uid;
-    ensure!(owner.as_raw() == user, "{socket} belongs to another user");
+    let peer_uid = rustix::net::sockopt::socket_peercred(&stream)?.uid;
+    ensure!(
+        peer_uid.as_raw() == user,
+        "{socket} belongs to another user"
+    );
     (&stream).write_all(password.as_bytes())?;
-    let files = receive_files(&stream)?;
+    let fds = receive_fds(&stream)?;
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     let request = serde_json::from_str(&lines.next().context("no command was received")??)?;
-    let mut child = match start(request, owner, files) {
+    let mut child = match spawn_command(request, peer_uid, fds) {
         Ok(child) => child,
         Err(error) => return Ok(writeln!(&stream, "{error:#}")?),
     };
@@ -56,7 +59,8 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
             "SIGHUP" => Signal::HUP,
             _ => Signal::TERM,
         });
-        // The lines end if the user's process is killed. The final SIGTERM then stops the command.
+        // Each line names a signal. The socket closes if the user's process is killed, and the SIGTERM that is
+        // appended here then stops the command.
         for signal in signals.chain([Signal::TERM]) {
             // An error means that the command has just ended.
             let _ = kill_process(pid, signal);
@@ -69,22 +73,28 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
     Ok(code.map_or(Ok(()), |code| writeln!(&stream, "{code}"))?)
 }
 
-fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILE_COUNT]> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILE_COUNT))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
+fn receive_fds(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FD_COUNT]> {
+    let mut buffer = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FD_COUNT))];
+    let mut control_messages = RecvAncillaryBuffer::new(&mut buffer);
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
-    recvmsg(stream, &mut data, &mut control, RecvFlags::CMSG_CLOEXEC)?;
-    let files = match control.drain().next() {
-        Some(RecvAncillaryMessage::ScmRights(files)) => files.collect(),
+    recvmsg(
+        stream,
+        &mut data,
+        &mut control_messages,
+        RecvFlags::CMSG_CLOEXEC,
+    )?;
+    let fds = match control_messages.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(fds)) => fds.collect(),
         _ => Vec::new(),
     };
-    files.try_into().ok().context("no files were received")
+    fds.try_into().ok().context("no files were received")
 }
 
-fn start(request: Request, user: Uid, files: [OwnedFd; FILE_COUNT]) -> anyhow::Result<Child> {
-    let [input, output, errors, directory, mounts] = files;
-    let entered = thread::move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount));
+fn spawn_command(request: Request, user: Uid, fds: [OwnedFd; FD_COUNT]) -> anyhow::Result<Child> {
+    let [stdin, stdout, stderr, directory, mount_namespace] = fds;
+    let entered =
+        thread::move_into_link_name_space(mount_namespace.as_fd(), Some(LinkNameSpaceType::Mount));
     entered.context("the helper cannot see this machine's files")?;
     rustix::process::fchdir(directory).context("the helper cannot enter the working directory")?;
     become_user(user, &request).context("the helper cannot become this user")?;
@@ -93,7 +103,7 @@ fn start(request: Request, user: Uid, files: [OwnedFd; FILE_COUNT]) -> anyhow::R
         .args(request.arguments)
         .env_clear()
         .envs(request.variables);
-    let started = command.stdin(input).stdout(output).stderr(errors).spawn();
+    let started = command.stdin(stdin).stdout(stdout).stderr(stderr).spawn();
     started.with_context(|| format!("the helper cannot start {}", request.program.display()))
 }
 

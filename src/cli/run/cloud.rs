@@ -15,7 +15,7 @@ use crate::env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices, is_shuttin
 use crate::node::Node;
 use crate::resource::request::names;
 
-/// How long pods may take to leave a machine that shuts down. The time is shorter than the systemd unit's
+/// How long pods may take to move away from a machine that shuts down. The time is shorter than the systemd unit's
 /// `TimeoutStopSec`, and shorter than the 30 s or more that a cloud waits before it cuts the power.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -38,7 +38,7 @@ pub enum CloudChoice {
     None,
 }
 
-/// The cloud, and what it shall do.
+/// The flags for the cloud provider and for the machines that the leader starts and stops.
 #[derive(Args, Clone, Debug)]
 pub struct CloudArgs {
     /// Cloud provider to query for this machine's termination notices and for the state of other machines
@@ -47,25 +47,25 @@ pub struct CloudArgs {
     /// Number of machines to run in each pool: N always, and up to M while pods wait for capacity. The leader restarts
     /// machines reclaimed by the cloud and stops idle ones. The tag `kagero-pool` sets a machine's pool. All nodes need the
     /// same value
-    #[arg(long, env = "KAGERO_MACHINES", value_name = "POOL=N[-M],…", value_delimiter = ',', value_parser = pool)]
+    #[arg(long, env = "KAGERO_MACHINES", value_name = "POOL=N[-M],…", value_delimiter = ',', value_parser = parse_pool)]
     pub machines: Vec<(String, PoolSize)>,
     /// Hourly price per machine size (or `default`), in any currency; used by `kagero status --cost`
-    #[arg(long, env = "KAGERO_MACHINE_PRICES", value_name = "SIZE=PRICE,…", value_delimiter = ',', value_parser = price)]
+    #[arg(long, env = "KAGERO_MACHINE_PRICES", value_name = "SIZE=PRICE,…", value_delimiter = ',', value_parser = parse_price)]
     pub machine_prices: Vec<(String, f64)>,
     /// Monthly budget for all machines. Once it is spent, no machine is started until the next month; running machines
     /// continue
-    #[arg(long, env = "KAGERO_MACHINE_BUDGET", value_name = "AMOUNT", value_parser = amount)]
+    #[arg(long, env = "KAGERO_MACHINE_BUDGET", value_name = "AMOUNT", value_parser = parse_amount)]
     pub machine_budget: Option<f64>,
 }
 
 impl CloudArgs {
-    /// The machine options for the leader.
+    /// The options with which the leader starts and stops the cloud's machines.
     pub(super) fn options(&self) -> MachineOptions {
         MachineOptions {
             pools: self.machines.iter().cloned().collect(),
             prices: self.machine_prices.iter().cloned().collect(),
             budget: self.machine_budget,
-            idle: IDLE_TIMEOUT,
+            idle_timeout: IDLE_TIMEOUT,
         }
     }
 
@@ -98,7 +98,7 @@ impl CloudArgs {
             CloudChoice::Aws => Some(Provider::Aws),
             CloudChoice::Gcp => Some(Provider::Gcp),
         };
-        let mut id = None;
+        let mut id_from_cloud = None;
         if let Some(provider) = provider {
             match detect::connect(provider, env.clock.clone()).await {
                 Ok((cloud, cloud_id)) => {
@@ -107,7 +107,7 @@ impl CloudArgs {
                         "connected to the cloud's metadata service"
                     );
                     env.cloud = cloud;
-                    id = Some(cloud_id);
+                    id_from_cloud = Some(cloud_id);
                 }
                 Err(error) if self.cloud == CloudChoice::Auto => {
                     warn!(%error, ?provider, "this machine will not learn when the cloud takes it away");
@@ -116,57 +116,65 @@ impl CloudArgs {
             }
         }
         if configured_id.is_none() {
+            // Treat a scheduled shutdown of this machine like a termination notice of the cloud.
             let (cloud, clock) = (env.cloud.clone(), env.clock.clone());
-            env.cloud = Rc::new(WithShutdownNotices::new(cloud, clock, Path::new(SCHEDULE_PATH)));
+            env.cloud = Rc::new(WithShutdownNotices::new(
+                cloud,
+                clock,
+                Path::new(SCHEDULE_PATH),
+            ));
         }
-        Ok(configured_id.or(id))
+        Ok(configured_id.or(id_from_cloud))
     }
 }
 
-/// Parses how many machines of a pool shall run: `main=3` or `batch=0-20`.
-fn pool(text: &str) -> Result<(String, PoolSize), String> {
+/// Parses a pool's name and its number of machines: `main=3` or `batch=0-20`.
+fn parse_pool(text: &str) -> Result<(String, PoolSize), String> {
     let invalid = || format!("`{text}` is neither POOL=N nor POOL=N-M, e.g. main=3 or batch=0-20");
     let (name, size) = text.split_once('=').ok_or_else(invalid)?;
     let (min, max) = size.split_once('-').unwrap_or((size, size));
     let number = |text: &str| text.trim().parse().map_err(|_| invalid());
     let (min, max) = (number(min)?, number(max)?);
-    // Google's labels allow only these characters.
-    let is_label = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
-    if name.is_empty() || !name.chars().all(is_label) || min > max {
+    // On Google Cloud, the pool's name is a label's value, and labels allow only these characters.
+    let is_label_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
+    if name.is_empty() || !name.chars().all(is_label_char) || min > max {
         return Err(invalid());
     }
     Ok((name.to_owned(), PoolSize { min, max }))
 }
 
 /// Parses a price: `Standard_B2s=1.3`.
-fn price(text: &str) -> Result<(String, f64), String> {
+fn parse_price(text: &str) -> Result<(String, f64), String> {
     let invalid = || format!("`{text}` is not SIZE=PRICE, e.g. Standard_B2s=1.3");
     let (size, price) = text.split_once('=').ok_or_else(invalid)?;
-    Ok((size.to_owned(), amount(price).map_err(|_| invalid())?))
+    Ok((size.to_owned(), parse_amount(price).map_err(|_| invalid())?))
 }
 
-fn amount(text: &str) -> Result<f64, String> {
+fn parse_amount(text: &str) -> Result<f64, String> {
     let amount = text.trim().parse().ok();
     let amount = amount.filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
     amount.ok_or_else(|| format!("`{text}` is not an amount, e.g. 5000"))
 }
 
-/// The region and zone labels of a machine, if its id contains the zone: on AWS (`aws:///ZONE/…`) and Google Cloud
-/// (`gce://PROJECT/ZONE/…`).
+/// The zone and region labels of a machine, if its id contains the zone. That is the case on AWS (`aws:///ZONE/…`) and
+/// Google Cloud (`gce://PROJECT/ZONE/…`).
 pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String); 2]> {
     let (zone, region) = if let Some(rest) = machine_id.strip_prefix("aws:///") {
         let zone = rest.split('/').next()?;
         // The region ends with the first number. For example, the Local Zone `us-west-2-lax-1a` is in `us-west-2`.
-        let digit = zone.find(|c: char| c.is_ascii_digit())?;
-        let rest = &zone[digit..];
-        let digits = rest.find(|c: char| !c.is_ascii_digit());
-        (zone, &zone[..digit + digits.unwrap_or(rest.len())])
+        let number_start = zone.find(|c: char| c.is_ascii_digit())?;
+        let rest = &zone[number_start..];
+        let number_length = rest.find(|c: char| !c.is_ascii_digit());
+        (
+            zone,
+            &zone[..number_start + number_length.unwrap_or(rest.len())],
+        )
     } else {
         let zone = machine_id.strip_prefix("gce://")?.split('/').nth(1)?;
         (zone, zone.rsplit_once('-')?.0)
     };
-    let is_known = names::label_value(zone).is_none() && !zone.is_empty() && !region.is_empty();
-    is_known.then(|| {
+    let is_valid = names::label_value(zone).is_none() && !zone.is_empty() && !region.is_empty();
+    is_valid.then(|| {
         [
             ("topology.kubernetes.io/zone", zone.to_owned()),
             ("topology.kubernetes.io/region", region.to_owned()),
@@ -175,7 +183,7 @@ pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String
 }
 
 /// Moves the pods to other nodes if the whole machine is shutting down. If only this process stops, the pods stay.
-pub(super) async fn drain_if_machine_ends(node: &Node) {
+pub(super) async fn drain_if_machine_shuts_down(node: &Node) {
     let has_systemd = Path::new("/run/systemd/system").is_dir();
     if has_systemd && is_shutting_down("systemctl").await {
         info!("this machine is shutting down: its pods leave first");
@@ -189,18 +197,18 @@ mod tests {
 
     #[test]
     fn the_zone_is_read_from_the_machine_id() {
-        let region_and_zone = |id| topology_labels(id).map(|labels| labels.map(|(_, value)| value));
+        let zone_and_region = |id| topology_labels(id).map(|labels| labels.map(|(_, value)| value));
         let expected = |zone: &str, region: &str| Some([zone.to_owned(), region.to_owned()]);
         assert_eq!(
-            region_and_zone("aws:///eu-west-1a/i-0123"),
+            zone_and_region("aws:///eu-west-1a/i-0123"),
             expected("eu-west-1a", "eu-west-1")
         );
         assert_eq!(
-            region_and_zone("aws:///us-west-2-lax-1a/i-0123"),
+            zone_and_region("aws:///us-west-2-lax-1a/i-0123"),
             expected("us-west-2-lax-1a", "us-west-2")
         );
         assert_eq!(
-            region_and_zone("gce://shop/europe-west3-c/n1"),
+            zone_and_region("gce://shop/europe-west3-c/n1"),
             expected("europe-west3-c", "europe-west3")
         );
         for other in [
@@ -210,22 +218,25 @@ mod tests {
             "4f2a",
             "",
         ] {
-            assert_eq!(region_and_zone(other), None, "{other}");
+            assert_eq!(zone_and_region(other), None, "{other}");
         }
     }
 
     #[test]
     fn pool_sizes_and_prices_are_parsed_or_refused() {
         let size = |min, max| PoolSize { min, max };
-        assert_eq!(pool("main=3"), Ok(("main".to_owned(), size(3, 3))));
-        assert_eq!(pool("batch=0-20"), Ok(("batch".to_owned(), size(0, 20))));
-        for wrong in ["3", "main", "main=", "=3", "main=3-1", "main=-1", "Main=1"] {
-            assert!(pool(wrong).is_err(), "{wrong}");
+        assert_eq!(parse_pool("main=3"), Ok(("main".to_owned(), size(3, 3))));
+        assert_eq!(
+            parse_pool("batch=0-20"),
+            Ok(("batch".to_owned(), size(0, 20)))
+        );
+        for invalid in ["3", "main", "main=", "=3", "main=3-1", "main=-1", "Main=1"] {
+            assert!(parse_pool(invalid).is_err(), "{invalid}");
         }
         let expected = Ok(("Standard_B2s".to_owned(), 1.3));
-        assert_eq!(price("Standard_B2s=1.3"), expected);
-        for wrong in ["1.3", "a=-1", "a=inf", "a=¥5"] {
-            assert!(price(wrong).is_err(), "{wrong}");
+        assert_eq!(parse_price("Standard_B2s=1.3"), expected);
+        for invalid in ["1.3", "a=-1", "a=inf", "a=¥5"] {
+            assert!(parse_price(invalid).is_err(), "{invalid}");
         }
     }
 }

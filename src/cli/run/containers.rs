@@ -9,7 +9,7 @@ use url::Url;
 use crate::cli::{RuntimeChoice, edges};
 use crate::node::RegistryOptions;
 
-/// Where images are kept and come from, and what makes containers of them.
+/// The flags for the image directory, the registries and the OCI runtime.
 #[derive(Args, Clone, Debug)]
 pub struct ContainersArgs {
     /// Directory for the images of --runtime kagero; all nodes of a machine share it
@@ -18,7 +18,7 @@ pub struct ContainersArgs {
     /// With --runtime kagero: mirrors to try, in order, before the registry itself, e.g.
     /// `docker.io=https://mirror.example`. For a registry without TLS, list it as its own mirror:
     /// `10.0.0.2:5000=http://10.0.0.2:5000`
-    #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = mirror)]
+    #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = parse_mirror)]
     pub registry_mirrors: Vec<(String, String)>,
     /// Serve a registry on this loopback port: after `docker push localhost:PORT/app` on one node, pods on all nodes can
     /// run that image. All nodes need the same value
@@ -31,6 +31,7 @@ pub struct ContainersArgs {
 }
 
 impl ContainersArgs {
+    /// The options of the built-in registry; `None` without `--registry-port`.
     pub(super) fn registry(&self, data_dir: &Path) -> Option<RegistryOptions> {
         Some(RegistryOptions {
             port: self.registry_port?,
@@ -62,8 +63,10 @@ impl ContainersArgs {
     }
 }
 
-/// The mirrors of each registry, in their order.
-pub(in crate::cli) fn by_registry(mirrors: &[(String, String)]) -> BTreeMap<String, Vec<String>> {
+/// Groups `(registry, mirror URL)` pairs by registry. The mirrors of a registry keep their order.
+pub(in crate::cli) fn mirrors_by_registry(
+    mirrors: &[(String, String)],
+) -> BTreeMap<String, Vec<String>> {
     let mut grouped = BTreeMap::<String, Vec<String>>::new();
     for (registry, url) in mirrors {
         grouped
@@ -74,16 +77,16 @@ pub(in crate::cli) fn by_registry(mirrors: &[(String, String)]) -> BTreeMap<Stri
     grouped
 }
 
-/// Checks a registry and the URL of its mirror.
-pub(in crate::cli) fn mirror(text: &str) -> Result<(String, String), String> {
-    let expected = || {
+/// Parses `REGISTRY=URL` into a registry and the URL of its mirror.
+pub(in crate::cli) fn parse_mirror(text: &str) -> Result<(String, String), String> {
+    let invalid = || {
         format!("`{text}` is not a registry and its mirror, like docker.io=https://mirror.example")
     };
-    let (registry, url) = text.split_once('=').ok_or_else(expected)?;
-    let parsed: Url = url.parse().map_err(|_| expected())?;
-    let is_valid = matches!(parsed.scheme(), "http" | "https") && parsed.username().is_empty();
-    if registry.is_empty() || registry.contains('/') || !is_valid {
-        return Err(expected());
+    let (registry, url) = text.split_once('=').ok_or_else(invalid)?;
+    let parsed: Url = url.parse().map_err(|_| invalid())?;
+    let is_valid_url = matches!(parsed.scheme(), "http" | "https") && parsed.username().is_empty();
+    if registry.is_empty() || registry.contains('/') || !is_valid_url {
+        return Err(invalid());
     }
     Ok((registry.to_owned(), url.to_owned()))
 }
@@ -99,10 +102,13 @@ mod tests {
             "10.0.0.2:5000=http://10.0.0.2:5000",
             "docker.io=https://a/hub",
         ];
-        let all: Vec<_> = texts.iter().map(|text| mirror(text).unwrap()).collect();
-        let all = by_registry(&all);
-        assert_eq!(all["docker.io"], ["https://b", "https://a/hub"]);
-        assert_eq!(all["10.0.0.2:5000"], ["http://10.0.0.2:5000"]);
+        let mirrors: Vec<_> = texts
+            .iter()
+            .map(|text| parse_mirror(text).unwrap())
+            .collect();
+        let mirrors = mirrors_by_registry(&mirrors);
+        assert_eq!(mirrors["docker.io"], ["https://b", "https://a/hub"]);
+        assert_eq!(mirrors["10.0.0.2:5000"], ["http://10.0.0.2:5000"]);
         for bad in [
             "docker.io",
             "=https://a",
@@ -110,7 +116,7 @@ mod tests {
             "docker.io/library=https://a",
             "docker.io=ftp://a",
         ] {
-            assert!(mirror(bad).unwrap_err().contains(bad));
+            assert!(parse_mirror(bad).unwrap_err().contains(bad));
         }
     }
 }

@@ -12,11 +12,11 @@ use crate::actors::ingress::acme::AcmeOptions;
 pub struct IngressArgs {
     /// HTTP and HTTPS listeners for Ingresses: two ports, two ADDRESS:PORT pairs, or `off`. The ports are bound once an
     /// Ingress exists
-    #[arg(long, env = "KAGERO_INGRESS", value_name = "HTTP,HTTPS", default_value = "80,443", value_parser = listen_addresses)]
+    #[arg(long, env = "KAGERO_INGRESS", value_name = "HTTP,HTTPS", default_value = "80,443", value_parser = parse_listen_addresses)]
     pub ingress: ListenAddresses,
     /// Email address for ACME. Enables ordering and renewing certificates for Ingresses whose Secret is missing. The
     /// address is sent to the certificate authority, and by setting it you agree to its terms
-    #[arg(long, env = "KAGERO_ACME_EMAIL", value_name = "ADDRESS", value_parser = email)]
+    #[arg(long, env = "KAGERO_ACME_EMAIL", value_name = "ADDRESS", value_parser = parse_email)]
     pub acme_email: Option<String>,
     /// Directory URL of the ACME server that issues the certificates
     #[arg(
@@ -28,8 +28,8 @@ pub struct IngressArgs {
     pub acme_server: String,
 }
 
-/// One list of addresses for HTTP and one for HTTPS. The node tries the addresses of a list in order. `None` if
-/// Ingresses are not served.
+/// One list of addresses for HTTP and one for HTTPS. The node listens on the first address of each list that it can
+/// bind. `None` if Ingresses are not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddresses(Option<[Vec<SocketAddr>; 2]>);
 
@@ -45,29 +45,26 @@ impl IngressArgs {
     }
 }
 
-fn listen_addresses(text: &str) -> Result<ListenAddresses, String> {
+fn parse_listen_addresses(text: &str) -> Result<ListenAddresses, String> {
     if text == "off" {
         return Ok(ListenAddresses(None));
     }
     let invalid = || format!("`{text}` is neither `off` nor two ports or addresses, e.g. 80,443");
     let (http, https) = text.split_once(',').ok_or_else(invalid)?;
-    let socket_addresses = |text: &str| socket_addresses(text.trim()).ok_or_else(invalid);
-    Ok(ListenAddresses(Some([
-        socket_addresses(http)?,
-        socket_addresses(https)?,
-    ])))
+    let parse = |text: &str| parse_socket_addresses(text.trim()).ok_or_else(invalid);
+    Ok(ListenAddresses(Some([parse(http)?, parse(https)?])))
 }
 
 /// Parses `ADDRESS:PORT` or a port. A port alone means `[::]:PORT`, or `0.0.0.0:PORT` on a machine without IPv6.
-fn socket_addresses(text: &str) -> Option<Vec<SocketAddr>> {
+fn parse_socket_addresses(text: &str) -> Option<Vec<SocketAddr>> {
     if let Ok(port) = text.parse::<u16>() {
-        let (all, all_ipv4) = (Ipv6Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
-        return Some(vec![(all, port).into(), (all_ipv4, port).into()]);
+        let (any_ipv6, any_ipv4) = (Ipv6Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
+        return Some(vec![(any_ipv6, port).into(), (any_ipv4, port).into()]);
     }
     Some(vec![text.parse().ok()?])
 }
 
-fn email(text: &str) -> Result<String, String> {
+fn parse_email(text: &str) -> Result<String, String> {
     let parts = text.split_once('@');
     let is_valid = parts.is_some_and(|(name, host)| !name.is_empty() && host.contains('.'));
     let invalid = || format!("`{text}` is not an e-mail address");
@@ -81,18 +78,18 @@ mod tests {
     #[test]
     fn the_ingress_flag_takes_two_addresses_or_off() {
         let parse = |text: &str| {
-            let ListenAddresses(lists) = listen_addresses(text).unwrap();
+            let ListenAddresses(lists) = parse_listen_addresses(text).unwrap();
             let texts = |list: Vec<SocketAddr>| list.iter().map(ToString::to_string).collect();
             lists.map(|lists| lists.map(texts))
         };
-        let all = |port: u16| vec![format!("[::]:{port}"), format!("0.0.0.0:{port}")];
+        let wildcards = |port: u16| vec![format!("[::]:{port}"), format!("0.0.0.0:{port}")];
         assert_eq!(parse("off"), None);
-        assert_eq!(parse("80,443"), Some([all(80), all(443)]));
-        let http_on_loopback = Some([vec!["127.0.0.1:80".to_owned()], all(443)]);
+        assert_eq!(parse("80,443"), Some([wildcards(80), wildcards(443)]));
+        let http_on_loopback = Some([vec!["127.0.0.1:80".to_owned()], wildcards(443)]);
         assert_eq!(parse("127.0.0.1:80, 443"), http_on_loopback);
         for invalid in ["", "80", "80,443,8080", "on", "localhost:80,443"] {
-            assert!(listen_addresses(invalid).is_err(), "{invalid}");
+            assert!(parse_listen_addresses(invalid).is_err(), "{invalid}");
         }
-        assert!(email("me@example.com").is_ok() && email("me").is_err());
+        assert!(parse_email("me@example.com").is_ok() && parse_email("me").is_err());
     }
 }

@@ -5,16 +5,16 @@
 
 use std::io::{self, Write};
 
-/// Puts `| ` before each line of a log event except the first. Each call of `write` must contain one whole event, which
-/// is how `tracing_subscriber` writes.
+/// Puts `| ` before each line of a log event except the first. Each call of `write` must contain one whole event.
+/// `tracing_subscriber` calls `write` in that way.
 pub(super) struct EscapingWriter<W>(pub(super) W);
 
 impl<W: Write> Write for EscapingWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
         let text = text.strip_suffix('\n').unwrap_or(&text);
-        let line = text.replace('\n', "\n| ").replace('\r', "\\r") + "\n";
-        self.0.write_all(line.as_bytes())?;
+        let escaped = text.replace('\n', "\n| ").replace('\r', "\\r") + "\n";
+        self.0.write_all(escaped.as_bytes())?;
         Ok(event.len())
     }
 

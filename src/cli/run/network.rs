@@ -11,20 +11,20 @@ use crate::env::data_plane::mode::{PodNetworkMode, is_public};
 use crate::env::node_network::default_address;
 use crate::resource::plan::SERVICE_RANGE;
 
-/// The cluster's ranges, and the node's addresses.
+/// The flags for the cluster's address ranges and for the node's addresses.
 #[derive(Args, Clone, Debug)]
 pub struct NetworkArgs {
     /// Address range for pods: one range, or one IPv4 and one IPv6 range. Each node is assigned a /24 or a /64 from it. All
     /// nodes need the same value
-    #[arg(long, env = "KAGERO_POD_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = "10.42.0.0/16", value_parser = pod_range)]
+    #[arg(long, env = "KAGERO_POD_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = "10.42.0.0/16", value_parser = parse_pod_range)]
     pub pod_cidr: Vec<String>,
     /// Address range for Services: one for each --pod-cidr range, in the same order. All nodes need the same value, which
     /// cannot change after the cluster is created
-    #[arg(long, env = "KAGERO_SERVICE_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = SERVICE_RANGE, value_parser = service_range)]
+    #[arg(long, env = "KAGERO_SERVICE_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = SERVICE_RANGE, value_parser = parse_service_range)]
     pub service_cidr: Vec<String>,
     /// The node's addresses, at most one of each family [default: that of --advertise or --listen; if the pods have
     /// another family, also that of the default route]
-    #[arg(long, env = "KAGERO_NODE_IP", value_name = "ADDRESS,…", value_delimiter = ',', value_parser = node_address)]
+    #[arg(long, env = "KAGERO_NODE_IP", value_name = "ADDRESS,…", value_delimiter = ',', value_parser = parse_node_address)]
     pub node_ip: Vec<IpAddr>,
     /// Transport for pod traffic between machines: wireguard (encrypted, UDP port 7444), overlay (VXLAN, UDP port 7443),
     /// direct (plain routes, if all machines are on one network), or auto: wireguard if either machine has a public
@@ -37,7 +37,7 @@ impl NetworkArgs {
     /// Checks that the flags fit together. `advertised` is the IP address to which other nodes connect; it is `None` if
     /// they connect to a host name.
     pub(super) fn check(&self, advertised: Option<IpAddr>) -> Result<(), String> {
-        let (pods, services) = (self.pods()?, self.services()?);
+        let (pods, services) = (self.pod_ranges()?, self.service_ranges()?);
         if !pods.families().eq(services.families()) {
             return Err(format!(
                 "--pod-cidr {pods} and --service-cidr {services} need the same families in the same order, for example \
@@ -51,36 +51,37 @@ impl NetworkArgs {
             ));
         }
         let addresses: Vec<_> = advertised.iter().chain(&self.node_ip).collect();
-        for given in &self.node_ip {
+        for node_ip in &self.node_ip {
             let is_conflicting =
-                |other: &&&IpAddr| **other != given && other.is_ipv4() == given.is_ipv4();
+                |other: &&&IpAddr| **other != node_ip && other.is_ipv4() == node_ip.is_ipv4();
             if let Some(other) = addresses.iter().find(is_conflicting) {
                 return Err(format!(
-                    "--node-ip {given}: a node has one address of each family, and this one has {other} by --advertise, --listen or --node-ip"
+                    "--node-ip {node_ip}: a node has one address of each family, and this one has {other} by --advertise, --listen or --node-ip"
                 ));
             }
         }
         Ok(())
     }
 
-    /// The options for the data plane. `others` are the node's addresses except `advertised`.
+    /// The options for the data plane. `other_ips` are the node's addresses except `advertised`.
     pub(super) fn options(
         &self,
         advertised: Option<IpAddr>,
-        others: &[IpAddr],
+        other_ips: &[IpAddr],
         dns_upstream: &[SocketAddr],
     ) -> Result<NetworkOptions, String> {
         Ok(NetworkOptions {
-            pods: self.pods()?,
-            services: self.services()?,
-            ipv6: first_routable_ipv6(advertised.iter().chain(others)),
+            pods: self.pod_ranges()?,
+            services: self.service_ranges()?,
+            ipv6: first_routable_ipv6(advertised.iter().chain(other_ips)),
             mode: self.mode(advertised),
             always_encrypted: self.always_encrypted(advertised),
             dns_upstream: dns_upstream.to_vec(),
         })
     }
 
-    /// The value of `--pod-network`. `None` if the node listens on loopback, and so has no peers on other machines.
+    /// The value of `--pod-network`. `None` if the node listens on loopback, because such a node has no peers on other
+    /// machines.
     fn mode(&self, advertised: Option<IpAddr>) -> Option<PodNetworkMode> {
         let is_local_only =
             self.node_ip.is_empty() && advertised.is_some_and(|address| address.is_loopback());
@@ -94,31 +95,31 @@ impl NetworkArgs {
             PodNetworkMode::Auto => advertised.is_some_and(is_public),
             PodNetworkMode::Direct | PodNetworkMode::Overlay => false,
         };
-        self.pods().ok().filter(|_| is_encrypted)
+        self.pod_ranges().ok().filter(|_| is_encrypted)
     }
 
-    fn pods(&self) -> Result<Ranges, String> {
-        ranges("--pod-cidr", &self.pod_cidr)
+    fn pod_ranges(&self) -> Result<Ranges, String> {
+        parse_ranges("--pod-cidr", &self.pod_cidr)
     }
 
-    /// The ranges of Services.
-    pub(super) fn services(&self) -> Result<Ranges, String> {
-        ranges("--service-cidr", &self.service_cidr)
+    /// The address ranges of Services.
+    pub(super) fn service_ranges(&self) -> Result<Ranges, String> {
+        parse_ranges("--service-cidr", &self.service_cidr)
     }
 
     /// The node's addresses except `advertised`. These are the addresses of `--node-ip`. If the pods use an IP family
     /// in which the node has no address yet, the address of that family's default route is added.
     pub(super) fn other_addresses(&self, advertised: Option<IpAddr>) -> Vec<IpAddr> {
-        let mut others = self.node_ip.clone();
-        others.retain(|address| Some(*address) != advertised);
-        others.dedup();
+        let mut other_ips = self.node_ip.clone();
+        other_ips.retain(|address| Some(*address) != advertised);
+        other_ips.dedup();
         // A node on loopback is not meant to be reached from other machines.
         let Some(advertised) = advertised.filter(|address| is_routable(*address)) else {
-            return others;
+            return other_ips;
         };
-        for pods in self.pods().into_iter().flat_map(Ranges::all) {
+        for pods in self.pod_ranges().into_iter().flat_map(Ranges::all) {
             let family = pods.family();
-            if others
+            if other_ips
                 .iter()
                 .chain([&advertised])
                 .any(|own| family.has(*own))
@@ -127,7 +128,7 @@ impl NetworkArgs {
             }
             match default_address(family) {
                 Ok(address) if is_routable(address) && !pods.contains(address) => {
-                    others.push(address);
+                    other_ips.push(address);
                 }
                 found => tracing::warn!(
                     ?found,
@@ -135,7 +136,7 @@ impl NetworkArgs {
                 ),
             }
         }
-        others
+        other_ips
     }
 }
 
@@ -147,7 +148,7 @@ fn first_routable_ipv6<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> O
     })
 }
 
-fn ranges(flag: &str, texts: &[String]) -> Result<Ranges, String> {
+fn parse_ranges(flag: &str, texts: &[String]) -> Result<Ranges, String> {
     texts
         .join(",")
         .parse()
@@ -163,15 +164,20 @@ fn is_routable(address: IpAddr) -> bool {
     !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
 }
 
-/// Parses a range, and checks the length of its prefix.
-fn range(text: &str, prefixes: fn(IpFamily) -> (u8, u8), why: &str) -> Result<String, String> {
+/// Parses a range, and checks the length of its prefix. `prefix_limits` returns the shortest and the longest length that is
+/// allowed. `reason` explains these limits in the error message.
+fn parse_range(
+    text: &str,
+    prefix_limits: fn(IpFamily) -> (u8, u8),
+    reason: &str,
+) -> Result<String, String> {
     let range: Range = text
         .parse()
         .map_err(|error: RangeError| error.to_string())?;
-    let (shortest, longest) = prefixes(range.family());
+    let (shortest, longest) = prefix_limits(range.family());
     if !(shortest..=longest).contains(&range.prefix()) {
         return Err(format!(
-            "expected a prefix from /{shortest} to /{longest}, because {why}"
+            "expected a prefix from /{shortest} to /{longest}, because {reason}"
         ));
     }
     if !is_routable(range.first()) {
@@ -183,32 +189,32 @@ fn range(text: &str, prefixes: fn(IpFamily) -> (u8, u8), why: &str) -> Result<St
 }
 
 /// Checks a range of pod addresses, which must be large enough to be divided among nodes.
-fn pod_range(text: &str) -> Result<String, String> {
-    let prefixes = |family| match family {
+fn parse_pod_range(text: &str) -> Result<String, String> {
+    let prefix_limits = |family| match family {
         IpFamily::V4 => (8, 24),
         IpFamily::V6 => (48, 64),
     };
-    range(
+    parse_range(
         text,
-        prefixes,
+        prefix_limits,
         "each node takes a /24 of IPv4 or a /64 of IPv6",
     )
 }
 
 /// Checks a range of addresses for Services.
-fn service_range(text: &str) -> Result<String, String> {
-    let prefixes = |family| match family {
+fn parse_service_range(text: &str) -> Result<String, String> {
+    let prefix_limits = |family| match family {
         IpFamily::V4 => (1, 28),
         IpFamily::V6 => (1, 124),
     };
-    range(
+    parse_range(
         text,
-        prefixes,
+        prefix_limits,
         "the tenth address is that of the DNS server",
     )
 }
 
-fn node_address(text: &str) -> Result<IpAddr, String> {
+fn parse_node_address(text: &str) -> Result<IpAddr, String> {
     let address = text.parse().ok().filter(|address| is_routable(*address));
     address.ok_or_else(|| format!("`{text}` is not an IP address that other machines can reach"))
 }

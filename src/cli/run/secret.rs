@@ -15,23 +15,23 @@ use tracing::{info, warn};
 use super::RunArgs;
 use crate::cli::access::read_secret;
 use crate::cli::addresses::{ip, is_loopback};
-use crate::cli::secret_source::{FILE_INTERVAL, SecretSource, SecretStore};
+use crate::cli::secret_source::{FILE_RELOAD_INTERVAL, SecretSource, SecretStore};
 use crate::env::Env;
 use crate::env::audit::{AuditLevel, AuditLog};
 use crate::env::objects::Objects;
 use crate::env::sealed::SealedObjects;
-use crate::env::tls::{Secured, ServerNames};
+use crate::env::tls::{ServerNames, TlsNetwork};
 use crate::resource::plan::first_service_address;
 use login::LoginArgs;
 
 /// The name of the secret among systemd's credentials.
-const CREDENTIAL: &str = "kagero-secret";
+const SECRET_CREDENTIAL: &str = "kagero-secret";
 
 /// The name of a join token among systemd's credentials.
 const TOKEN_CREDENTIAL: &str = "kagero-token";
 
 /// The file of the systemd credential `name`; `None` if systemd has not passed that credential to this service.
-fn credential(name: &str) -> Option<PathBuf> {
+fn credential_file(name: &str) -> Option<PathBuf> {
     let folder = std::env::var_os("CREDENTIALS_DIRECTORY")?;
     Some(Path::new(&folder).join(name)).filter(|file| file.exists())
 }
@@ -59,7 +59,7 @@ impl AuditChoice {
     }
 }
 
-/// The cluster's secret, and what else keeps a cluster safe.
+/// The flags for the cluster's secret and for other security settings.
 #[derive(Args, Clone, Debug)]
 pub struct SecretArgs {
     /// File with the cluster's secret from `kagero secret`, the same on all nodes. Alternatively a cloud vault, read with
@@ -96,7 +96,8 @@ pub struct SecretArgs {
 }
 
 impl SecretArgs {
-    /// Checks that a node without a secret or a token listens only on loopback.
+    /// Checks that a node without a secret or a token listens only on loopback. `addresses` are pairs of a flag and its
+    /// value.
     pub(super) fn check(&self, addresses: [(&str, &str); 2]) -> Result<(), String> {
         if self.insecure_listen {
             return Err(
@@ -119,15 +120,15 @@ impl SecretArgs {
 
     /// Where the secret is. `None` if no secret is configured, or if `--token` is set.
     fn source(&self) -> Option<SecretSource> {
-        let credential = || credential(CREDENTIAL).map(SecretSource::File);
-        let source = self.secret.clone().or_else(credential);
+        let from_systemd = || credential_file(SECRET_CREDENTIAL).map(SecretSource::File);
+        let source = self.secret.clone().or_else(from_systemd);
         source.filter(|_| self.token.is_none())
     }
 
     /// The file with the join token: `--token`, or else the systemd credential if the node has no secret.
     pub(super) fn token_file(&self) -> Option<PathBuf> {
-        let credential = || credential(TOKEN_CREDENTIAL).filter(|_| self.source().is_none());
-        self.token.clone().or_else(credential)
+        let from_systemd = || credential_file(TOKEN_CREDENTIAL).filter(|_| self.source().is_none());
+        self.token.clone().or_else(from_systemd)
     }
 
     /// Reads the secret if it is in a file. A vault is read later, because an unreachable vault is not a usage error.
@@ -141,39 +142,40 @@ impl SecretArgs {
 }
 
 impl RunArgs {
-    /// Enables TLS on all connections if the node has a secret. `loaded` is the secret if it was already read from a file.
+    /// Enables TLS on all connections if the node has a secret. `secret_from_file` is `Some` if the secret was already
+    /// read.
     pub(super) async fn enable_tls(
         &self,
         env: &mut Env,
-        loaded: Option<ClusterSecret>,
+        secret_from_file: Option<ClusterSecret>,
     ) -> anyhow::Result<()> {
         let Some(source) = self.secret.source() else {
             anyhow::ensure!(
-                loaded.is_none(),
-                "the credential {CREDENTIAL} has disappeared"
+                secret_from_file.is_none(),
+                "the credential {SECRET_CREDENTIAL} has disappeared"
             );
             return Ok(());
         };
         let store = source.open()?;
-        let secret = match loaded {
+        let secret = match secret_from_file {
             Some(secret) => secret,
             None => store.read().await?,
         };
         let (network, clock) = (env.network.clone(), env.clock.clone());
-        let secured = Secured::new(
+        let tls_network = TlsNetwork::new(
             network,
             &secret,
             self.server_names(),
             clock,
             env.entropy.clone(),
         );
-        let secured = Rc::new(secured.context("making certificates")?);
+        let tls_network = Rc::new(tls_network.context("making certificates")?);
         info!(
             secret = secret.fingerprint(),
             "all connections are encrypted"
         );
-        tokio::task::spawn_local(refresh(secured.clone(), store, secret));
-        env.network = secured;
+        tokio::task::spawn_local(reload_secret_loop(tls_network.clone(), store, secret));
+        env.network = tls_network;
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
             let accepts_unencrypted = self.secret.open_snapshots;
@@ -191,15 +193,15 @@ impl RunArgs {
     fn server_names(&self) -> ServerNames {
         let endpoints = [Some(&self.api), Some(&self.listen), self.advertise.as_ref()];
         let endpoints: Vec<_> = endpoints.into_iter().flatten().collect();
-        let services = self.network.service_cidr.iter();
-        let services = services.filter_map(|range| first_service_address(Some(range)));
+        let service_ips = self.network.service_cidr.iter();
+        let service_ips = service_ips.filter_map(|range| first_service_address(Some(range)));
         let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         let addresses = endpoints.iter().filter_map(|address| ip(address));
         let mut addresses: Vec<IpAddr> = loopback
             .into_iter()
             .chain(addresses)
             .chain(self.network.node_ip.iter().copied())
-            .chain(services)
+            .chain(service_ips)
             .collect();
         addresses.retain(|address| !address.is_unspecified());
         addresses.sort_unstable();
@@ -215,15 +217,19 @@ impl RunArgs {
 
 /// Reads the file or the vault periodically, so that the secret can be replaced without a restart. If reading fails,
 /// the node keeps using the secret that it read last.
-async fn refresh(secured: Rc<Secured>, store: SecretStore, mut secret: ClusterSecret) {
+async fn reload_secret_loop(
+    tls_network: Rc<TlsNetwork>,
+    store: SecretStore,
+    mut secret: ClusterSecret,
+) {
     let mut is_error_logged = false;
     let mut read_at = Instant::now();
     loop {
-        sleep(FILE_INTERVAL).await;
-        if read_at.elapsed() >= store.interval() {
+        sleep(FILE_RELOAD_INTERVAL).await;
+        if read_at.elapsed() >= store.reload_interval() {
             read_at = Instant::now();
             match store.read().await {
-                Ok(read) => (secret, is_error_logged) = (read, false),
+                Ok(new_secret) => (secret, is_error_logged) = (new_secret, false),
                 Err(error) if !is_error_logged => {
                     is_error_logged = true;
                     warn!("keeping the previous cluster secret: {error:#}");
@@ -231,8 +237,9 @@ async fn refresh(secured: Rc<Secured>, store: SecretStore, mut secret: ClusterSe
                 Err(_) => {}
             }
         }
-        // Refresh even if the secret is unchanged: the API's certificate must be renewed, and the clock may have jumped.
-        match secured.refresh(&secret) {
+        // Refresh even if the secret is unchanged: the API's certificate must be renewed, and the clock may have
+        // jumped. The result says whether the secret has changed.
+        match tls_network.refresh(&secret) {
             Ok(true) => info!(
                 secret = secret.fingerprint(),
                 "switched to a new cluster secret"
@@ -248,8 +255,8 @@ mod tests {
     use fake_clouds::vaults::{ADDRESSES, Rights};
 
     use super::*;
-    use crate::actors::testing::network::Wires;
-    use crate::cli::secret_source::VAULT_INTERVAL;
+    use crate::actors::testing::network::TestNet;
+    use crate::cli::secret_source::VAULT_RELOAD_INTERVAL;
     use crate::env::cloud::vault::tests::fake;
     use crate::env::network::Network;
 
@@ -261,12 +268,17 @@ mod tests {
         let (vault, cloud) = fake(ADDRESSES[0], &old);
         let (clock, entropy) = (vault.clock.clone(), vault.entropy.clone());
         let store = SecretStore::Vault(vault);
-        let first = store.read().await.unwrap();
-        let (network, names) = (Wires::default().network(), ServerNames::default());
-        let secured = Rc::new(Secured::new(network, &first, names, clock, entropy).unwrap());
-        tokio::task::spawn_local(refresh(secured.clone(), store, first));
+        let initial_secret = store.read().await.unwrap();
+        let (network, names) = (TestNet::default().network(), ServerNames::default());
+        let tls_network =
+            Rc::new(TlsNetwork::new(network, &initial_secret, names, clock, entropy).unwrap());
+        tokio::task::spawn_local(reload_secret_loop(
+            tls_network.clone(),
+            store,
+            initial_secret,
+        ));
         // The test checks halfway between two reads.
-        sleep(VAULT_INTERVAL / 2).await;
+        sleep(VAULT_RELOAD_INTERVAL / 2).await;
         for (stored, rights, expected) in [
             (&*both, Rights::Read, &both),
             ("too short", Rights::Read, &both),
@@ -275,13 +287,13 @@ mod tests {
         ] {
             cloud.borrow_mut().vault.versions.push(stored.to_owned());
             cloud.borrow_mut().vault.rights = rights;
-            sleep(VAULT_INTERVAL).await;
-            assert_eq!(secured.secret(), ClusterSecret::parse(expected).ok());
+            sleep(VAULT_RELOAD_INTERVAL).await;
+            assert_eq!(tls_network.secret(), ClusterSecret::parse(expected).ok());
         }
         assert_eq!(
             cloud.borrow().vault.reads,
             5,
-            "the vault should be read once per interval"
+            "the vault should be read once at the start, and then once in each of the four intervals"
         );
     }
 }

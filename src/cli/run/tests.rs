@@ -4,18 +4,18 @@ use super::*;
 use crate::cli::{Cli, Command};
 use clap::Parser;
 
-fn parsed(flags: &str) -> Result<RunArgs, clap::Error> {
+fn parse(flags: &str) -> Result<RunArgs, clap::Error> {
     let words = ["kagero", "run"]
         .into_iter()
         .chain(flags.split_whitespace());
     match Cli::try_parse_from(words)?.command {
-        Command::Run(run) => Ok(*run),
+        Command::Run(arguments) => Ok(*arguments),
         other => panic!("expected the `run` command, got {other:?}"),
     }
 }
 
 #[test]
-fn a_refusal_names_the_flag_and_the_value() {
+fn the_error_for_an_invalid_value_names_the_flag_and_the_value() {
     for (flags, value) in [
         ("--voters 2", "'2'"),
         ("--name N_1", "'N_1'"),
@@ -44,7 +44,7 @@ fn a_refusal_names_the_flag_and_the_value() {
         ("--snapshot-interval 10", "'10'"),
         ("--snapshot-interval ss", "'ss'"),
     ] {
-        let error = parsed(flags).unwrap_err().to_string();
+        let error = parse(flags).unwrap_err().to_string();
         let flag = flags.split(' ').next().unwrap();
         assert!(error.contains(flag) && error.contains(value), "{error}");
     }
@@ -52,15 +52,18 @@ fn a_refusal_names_the_flag_and_the_value() {
 
 #[test]
 fn a_node_needs_seeds_or_init() {
-    assert!(parsed("").unwrap().check().unwrap_err().contains("--seeds"));
-    assert_eq!(parsed("--init").unwrap().check(), Ok(()));
-    assert_eq!(parsed("--seeds a:1").unwrap().check(), Ok(()));
+    assert!(parse("").unwrap().check().unwrap_err().contains("--seeds"));
+    assert_eq!(parse("--init").unwrap().check(), Ok(()));
+    assert_eq!(parse("--seeds a:1").unwrap().check(), Ok(()));
 }
 
 #[test]
 fn the_oci_runtime_flag_needs_the_kagero_runtime_and_an_existing_program() {
-    let checked = |flags: &str| parsed(&format!("--init {flags}")).unwrap().check();
-    assert_eq!(checked("--runtime kagero --oci-runtime /bin/sh"), Ok(()));
+    let check_flags = |flags: &str| parse(&format!("--init {flags}")).unwrap().check();
+    assert_eq!(
+        check_flags("--runtime kagero --oci-runtime /bin/sh"),
+        Ok(())
+    );
     for (flags, expected) in [
         ("--oci-runtime /bin/sh", "--runtime kagero"),
         (
@@ -70,7 +73,7 @@ fn the_oci_runtime_flag_needs_the_kagero_runtime_and_an_existing_program() {
         ("--runtime kagero --oci-runtime runc", "absolute path"),
         ("--runtime kagero --oci-runtime /bin/none", "/bin/none"),
     ] {
-        let problem = checked(flags).unwrap_err();
+        let problem = check_flags(flags).unwrap_err();
         assert!(problem.contains(expected), "{problem}");
     }
 }
@@ -79,23 +82,23 @@ fn the_oci_runtime_flag_needs_the_kagero_runtime_and_an_existing_program() {
 fn a_node_without_a_secret_may_listen_only_on_loopback() {
     for exposed in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
         let flags = format!("--init {exposed}");
-        let problem = parsed(&flags).unwrap().check().unwrap_err();
+        let problem = parse(&flags).unwrap().check().unwrap_err();
         assert!(problem.contains(exposed), "{problem}");
         assert!(problem.contains("kagero secret"), "{problem}");
         let with_secret = format!("{flags} --secret /etc/kagero/secret");
-        assert_eq!(parsed(&with_secret).unwrap().check(), Ok(()));
-        let old = parsed(&format!("{flags} --insecure-listen")).unwrap();
-        let problem = old.check().unwrap_err();
+        assert_eq!(parse(&with_secret).unwrap().check(), Ok(()));
+        let with_removed_flag = parse(&format!("{flags} --insecure-listen")).unwrap();
+        let problem = with_removed_flag.check().unwrap_err();
         assert!(problem.contains("--secret FILE instead"), "{problem}");
     }
     let loopback_only = "--init --api localhost:1 --listen [::1]:0";
-    assert_eq!(parsed(loopback_only).unwrap().check(), Ok(()));
+    assert_eq!(parse(loopback_only).unwrap().check(), Ok(()));
 }
 
 #[test]
 fn conflicting_ranges_and_node_addresses_are_refused() {
     let check = |flags: &str| {
-        parsed(&format!("--init --secret s {flags}"))
+        parse(&format!("--init --secret s {flags}"))
             .unwrap()
             .check()
     };
@@ -106,7 +109,7 @@ fn conflicting_ranges_and_node_addresses_are_refused() {
     ] {
         assert_eq!(check(flags), Ok(()), "{flags}");
     }
-    for (flags, why) in [
+    for (flags, expected) in [
         (
             "--pod-cidr 10.42.0.0/16,10.44.0.0/16",
             "two ranges of one family",
@@ -122,7 +125,10 @@ fn conflicting_ranges_and_node_addresses_are_refused() {
     ] {
         let problem = check(flags).unwrap_err();
         let flag = flags.split(' ').next().unwrap();
-        assert!(problem.contains(flag) && problem.contains(why), "{problem}");
+        assert!(
+            problem.contains(flag) && problem.contains(expected),
+            "{problem}"
+        );
     }
 }
 
@@ -130,7 +136,7 @@ fn conflicting_ranges_and_node_addresses_are_refused() {
 fn an_unspecified_address_cannot_be_advertised() {
     let check = |flags: &str| {
         let flags = format!("--secret s --seeds a:7443,b:7443 {flags}");
-        parsed(&flags).unwrap().check()
+        parse(&flags).unwrap().check()
     };
     for unspecified in [
         "--listen 0.0.0.0:7443",
@@ -144,14 +150,17 @@ fn an_unspecified_address_cannot_be_advertised() {
     }
     assert_eq!(check("--listen 0.0.0.0:7443 --advertise a:7443"), Ok(()));
     assert_eq!(check("--listen 10.0.0.1:7443"), Ok(()));
-    let single_node = parsed("--secret s --listen 0.0.0.0:1 --seeds 0.0.0.0:1 --init");
+    let single_node = parse("--secret s --listen 0.0.0.0:1 --seeds 0.0.0.0:1 --init");
     assert_eq!(single_node.unwrap().check(), Ok(()));
 }
 
 #[test]
 fn node_options_are_taken_from_the_arguments() {
-    let run = parsed("--init --voter never --node-labels zone=a,disk= --max-pods 7 --machine-id m");
-    let options = run.unwrap().options("n1".into(), Some("m".into()));
+    let arguments =
+        parse("--init --voter never --node-labels zone=a,disk= --max-pods 7 --machine-id m");
+    let options = arguments
+        .unwrap()
+        .node_options("n1".into(), Some("m".into()));
     let options = options.unwrap();
     assert_eq!(options.name, "n1");
     assert!(!options.may_vote && options.init);
@@ -164,26 +173,29 @@ fn node_options_are_taken_from_the_arguments() {
 
 #[test]
 fn snapshots_and_manifests_must_exist_at_the_start() {
-    let missing = parsed("--init --snapshots file:///nowhere/k").unwrap();
-    let problem = missing.bootstrap_input().err().unwrap();
+    let arguments = parse("--init --snapshots file:///nowhere/k").unwrap();
+    let problem = arguments.read_startup_input().err().unwrap();
     assert_eq!(
         problem,
         "--snapshots file:///nowhere/k: no such folder: /nowhere/k"
     );
-    let missing = parsed("--init --manifests /nowhere").unwrap();
-    let problem = missing.bootstrap_input().err().unwrap();
+    let arguments = parse("--init --manifests /nowhere").unwrap();
+    let problem = arguments.read_startup_input().err().unwrap();
     assert!(problem.contains("--manifests /nowhere"), "{problem}");
-    let run = parsed("--init --manifests deploy/manifests --snapshot-interval 5m").unwrap();
-    assert!(!run.bootstrap_input().unwrap().manifests.is_empty());
-    let options = run.options("n1".into(), None).unwrap();
+    let arguments = parse("--init --manifests deploy/manifests --snapshot-interval 5m").unwrap();
+    assert!(!arguments.read_startup_input().unwrap().manifests.is_empty());
+    let options = arguments.node_options("n1".into(), None).unwrap();
     assert_eq!(options.snapshot_interval, Duration::from_secs(300));
 }
 
 #[test]
-fn the_state_quota_is_given_or_has_a_default() {
+fn the_state_quota_comes_from_the_flag_or_has_a_default() {
     let quota = |flags: &str| {
-        let run = parsed(&format!("--init {flags}")).unwrap();
-        run.options("n1".into(), None).unwrap().state_quota
+        let arguments = parse(&format!("--init {flags}")).unwrap();
+        arguments
+            .node_options("n1".into(), None)
+            .unwrap()
+            .state_quota
     };
     assert_eq!(quota("--state-quota 1Gi"), 1 << 30);
     assert!((QUOTA_BYTES_MIN..=2 << 30).contains(&quota("")));
@@ -191,7 +203,10 @@ fn the_state_quota_is_given_or_has_a_default() {
 
 #[test]
 fn reserving_all_cpu_is_refused() {
-    let run = parsed("--init --reserved-cpu 100000").unwrap();
-    let error = run.options("n1".into(), None).unwrap_err().to_string();
+    let arguments = parse("--init --reserved-cpu 100000").unwrap();
+    let error = arguments
+        .node_options("n1".into(), None)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("--reserved-cpu"), "{error}");
 }

@@ -5,10 +5,10 @@ use std::path::Path;
 use kagero_trust::{JoinRequest, JoinToken};
 
 use super::RunArgs;
-use crate::actors::membership::certificate::Worker;
+use crate::actors::membership::certificate::CertificateRenewer;
 use crate::env::Env;
 
-/// Reads a token's file.
+/// Reads a join token from a file.
 pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {
     let path_text = path.display();
     let text = std::fs::read_to_string(path);
@@ -22,14 +22,14 @@ impl RunArgs {
         if self.secret.token_file().is_none() {
             return Ok(());
         }
-        let member_flags = [
+        let flags_that_need_secret = [
             ("--secret", self.secret.secret.is_some()),
             ("--init", self.init),
             ("--auto-recover", self.auto_recover),
             ("--snapshots", self.snapshots.is_some()),
             ("--manifests", self.manifests.is_some()),
         ];
-        match member_flags.iter().find(|(_, is_set)| *is_set) {
+        match flags_that_need_secret.iter().find(|(_, is_set)| *is_set) {
             Some((flag, _)) => Err(format!(
                 "{flag} is for nodes with the cluster's secret: leave it out with --token"
             )),
@@ -43,11 +43,11 @@ impl RunArgs {
         env: &mut Env,
         token: JoinToken,
         name: &str,
-    ) -> anyhow::Result<Worker> {
+    ) -> anyhow::Result<CertificateRenewer> {
         let request = JoinRequest {
             node: name.to_owned(),
             labels: self.labels(),
         };
-        Ok(Worker::join(env, token, request, self.seeds.clone()).await?)
+        Ok(CertificateRenewer::join(env, token, request, self.seeds.clone()).await?)
     }
 }

@@ -1,9 +1,10 @@
-//! The lines of `kagero status` that say how pods' packets travel between machines, and which ports must be open for them.
+//! The lines of `kagero status` that name the transports of pod traffic between machines, and the ports that these
+//! transports need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use kagero_pod_network::Way;
+use kagero_pod_network::Transport;
 use serde_json::Value;
 
 use crate::actors::protocol::wire::Contact;
@@ -15,7 +16,7 @@ use crate::resource::cache::nodes::CONTACT;
 /// empty if all nodes share one machine.
 pub(super) fn describe(nodes: &[Value]) -> String {
     // The transport depends only on each machine's mode and on whether its address is public. So group the machines by
-    // these two properties, and keep only two machines of each group instead of comparing all pairs.
+    // these two properties, and keep only two machines of each group. Two are enough to form every kind of pair.
     let mut groups: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (mode, address) in nodes.iter().filter_map(endpoint) {
         let group = groups.entry((mode, is_public(address))).or_default();
@@ -25,11 +26,14 @@ pub(super) fn describe(nodes: &[Value]) -> String {
     }
     let endpoints = || groups.values().flatten().copied();
     let pairs = endpoints().flat_map(|one| endpoints().map(move |other| [one, other]));
-    let pairs = pairs.filter(|[one, other]| one.1 != other.1);
-    let lines: BTreeSet<_> = pairs.map(|pair| line(transport(pair, None))).collect();
+    let pairs = pairs.filter(|[(_, address), (_, other_address)]| address != other_address);
+    let lines: BTreeSet<_> = pairs
+        .map(|pair| transport_line(transport(pair, None)))
+        .collect();
     lines.into_iter().collect()
 }
 
+/// The node's `--pod-network` mode and its IP address.
 fn endpoint(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
     let mut addresses = node["status"]["addresses"].as_array()?.iter();
     let address = addresses.find(|address| address["type"] == "InternalIP")?;
@@ -41,16 +45,16 @@ fn endpoint(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
     Some((mode, address["address"].as_str()?.parse().ok()?))
 }
 
-fn line(way: Way) -> String {
+fn transport_line(transport: Transport) -> String {
     let firewall_hint = "firewalls must let it through";
-    let transport = match way {
-        Way::Overlay => format!("by UDP port {OVERLAY_PORT}, not encrypted; {firewall_hint}"),
-        Way::WireGuard(_) => {
+    let description = match transport {
+        Transport::Overlay => format!("by UDP port {OVERLAY_PORT}, not encrypted; {firewall_hint}"),
+        Transport::WireGuard(_) => {
             format!("by UDP port {WIREGUARD_PORT}, encrypted by WireGuard; {firewall_hint}")
         }
-        Way::Direct => "by plain routes, not encrypted".to_owned(),
+        Transport::Direct => "by plain routes, not encrypted".to_owned(),
     };
-    format!("between machines: pods' packets go {transport}\n")
+    format!("between machines: pods' packets go {description}\n")
 }
 
 #[cfg(test)]
@@ -61,7 +65,7 @@ mod tests {
 
     #[test]
     fn each_transport_in_use_is_listed_once() {
-        let described = |addresses: &[&str]| {
+        let describe_addresses = |addresses: &[&str]| {
             let mut contact = crate::actors::testing::host::contact(1);
             contact.pod_network.mode = PodNetworkMode::Auto;
             let annotations = json!({CONTACT: String::from_utf8_lossy(&contact.encode())});
@@ -71,12 +75,18 @@ mod tests {
             };
             describe(&addresses.iter().map(node).collect::<Vec<_>>())
         };
-        let (plain, encrypted) = (line(Way::Overlay), line(Way::WireGuard(None)));
-        assert_eq!(described(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]), plain);
-        assert_eq!(described(&["10.0.0.1", "2a01::1"]), encrypted);
+        let (overlay_line, wireguard_line) = (
+            transport_line(Transport::Overlay),
+            transport_line(Transport::WireGuard(None)),
+        );
         assert_eq!(
-            described(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
-            plain + encrypted.as_str()
+            describe_addresses(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),
+            overlay_line
+        );
+        assert_eq!(describe_addresses(&["10.0.0.1", "2a01::1"]), wireguard_line);
+        assert_eq!(
+            describe_addresses(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
+            overlay_line + wireguard_line.as_str()
         );
     }
 }

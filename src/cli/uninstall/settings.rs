@@ -13,22 +13,24 @@ use anyhow::{Context, bail};
 use crate::cli::{Command, machine, print_stderr, settings};
 use crate::env::runtime::RuntimeOptions;
 
-const CONFIG: &str = "/etc/kagero/config.yaml";
+const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
-const ENVIRONMENT: &str = "/etc/kagero/environment";
-/// The settings for a node's directories, as environment variables and as flags.
-const SETTINGS: [(&str, &str); 4] = [
+const ENVIRONMENT_FILE: &str = "/etc/kagero/environment";
+/// The settings that determine a node's directories. Each is the start of a line in the environment file, and the
+/// equivalent flag.
+const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_NAME=", "--name"),
     ("KAGERO_RUN_DIR=", "--run-dir"),
     ("KAGERO_DATA_DIR=", "--data-dir"),
     ("KAGERO_IMAGE_DIR=", "--image-dir"),
 ];
-/// The node's folders whose entries all have generated names (see [`is_generated`]).
+/// The node's folders whose entries all have generated names (see [`is_generated_name`]).
 const GENERATED_FOLDERS: [&str; 5] = ["configurations", "layers", "pods", "storage", "users"];
+/// The entries that a node creates directly in its directories, and that are recognised by their name alone.
 const NODE_FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
-/// The folder with the state of Kagero's own container runtime. `CONTAINERS_ENTRIES` lists the names in that folder.
-const CONTAINERS: &str = "c";
-const CONTAINERS_ENTRIES: [&str; 8] = [
+/// The folder with the state of Kagero's own container runtime. `RUNTIME_FOLDER_ENTRIES` lists the names in that folder.
+const RUNTIME_FOLDER: &str = "c";
+const RUNTIME_FOLDER_ENTRIES: [&str; 8] = [
     "boot",
     "containers",
     "keeper.log",
@@ -42,23 +44,26 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directories of the node that the service runs; `None` if there is no configuration.
 pub(super) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
-    if !Path::new(CONFIG).exists() {
+    if !Path::new(CONFIG_FILE).exists() {
         return Ok(None);
     }
-    let environment = fs::read_to_string(ENVIRONMENT).unwrap_or_default();
-    directories(Path::new(CONFIG), &environment)
+    let environment = fs::read_to_string(ENVIRONMENT_FILE).unwrap_or_default();
+    resolve_directories(Path::new(CONFIG_FILE), &environment)
         .map(Some)
         .with_context(|| {
-            format!("cannot find out where the node has its files: repair {CONFIG} or delete it")
+            format!(
+                "cannot find out where the node has its files: repair {CONFIG_FILE} or delete it"
+            )
         })
 }
 
-fn directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOptions> {
+/// Finds the node's directories as `kagero run` would. `environment` is the content of the environment file.
+fn resolve_directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOptions> {
     let mut arguments: Vec<OsString> = ["kagero", "run", "--config"].map(Into::into).into();
     arguments.push(config.into());
     for line in environment.lines() {
-        let value = |(key, flag)| Some((flag, line.trim().strip_prefix(key)?));
-        if let Some((flag, value)) = SETTINGS.into_iter().find_map(value) {
+        let match_setting = |(prefix, flag)| Some((flag, line.trim().strip_prefix(prefix)?));
+        if let Some((flag, value)) = DIRECTORY_SETTINGS.into_iter().find_map(match_setting) {
             let value = value.trim_matches(['"', '\'']);
             arguments.push(format!("{flag}={value}").into());
         }
@@ -80,7 +85,7 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
     // If the path is a link, use the folder that it points to.
     let directory = match directory.canonicalize() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        found => found.with_context(context)?,
+        result => result.with_context(context)?,
     };
     let (mut node_entries, mut other_entries) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(&directory).with_context(context)? {
@@ -99,11 +104,13 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
         )));
     }
     for path in node_entries {
-        super::remove(&path)?;
+        super::remove_path(&path)?;
     }
     match fs::remove_dir(&directory) {
         // A mount point cannot be removed, so the emptied directory stays.
-        Err(error) if is_mount_point(&error) => print_stderr(format_args!("emptied {path_text}")),
+        Err(error) if is_mount_point_error(&error) => {
+            print_stderr(format_args!("emptied {path_text}"))
+        }
         removed => {
             removed.with_context(context)?;
             print_stderr(format_args!("removed {path_text}"));
@@ -112,7 +119,8 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
     Ok(None)
 }
 
-fn is_mount_point(error: &io::Error) -> bool {
+/// Whether `remove_dir` failed because the directory is a mount point, or because it still contains `lost+found`.
+fn is_mount_point_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::ResourceBusy | ErrorKind::DirectoryNotEmpty
@@ -121,16 +129,16 @@ fn is_mount_point(error: &io::Error) -> bool {
 
 /// Whether a node has created this entry and everything in it.
 fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
-    let is_known: fn(&str) -> bool = match name {
-        CONTAINERS | "keeper" => |name| CONTAINERS_ENTRIES.contains(&name),
+    let is_expected_name: fn(&str) -> bool = match name {
+        RUNTIME_FOLDER | "keeper" => |name| RUNTIME_FOLDER_ENTRIES.contains(&name),
         "registry" => {
             |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
         }
-        _ if GENERATED_FOLDERS.contains(&name) => is_generated,
+        _ if GENERATED_FOLDERS.contains(&name) => is_generated_name,
         _ => return Ok(NODE_FILES.contains(&name)),
     };
     for entry in fs::read_dir(path)? {
-        if !is_known(&entry?.file_name().to_string_lossy()) {
+        if !is_expected_name(&entry?.file_name().to_string_lossy()) {
             return Ok(false);
         }
     }
@@ -138,16 +146,17 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
 }
 
 /// Whether a name begins with an id: a UUID (folders of pods and volumes) or a hash (layers and images).
-fn is_generated(name: &str) -> bool {
+fn is_generated_name(name: &str) -> bool {
     let id = name.strip_prefix("pvc-").unwrap_or(name).as_bytes();
     let is_hex = |bytes: &[u8]| bytes.iter().all(u8::is_ascii_hexdigit);
     let is_uuid = |id: &[u8]| {
-        let is_part = |(at, byte): (usize, &u8)| match at {
+        let is_valid_byte = |(index, byte): (usize, &u8)| match index {
             8 | 13 | 18 | 23 => *byte == b'-',
             _ => byte.is_ascii_hexdigit(),
         };
-        id.iter().enumerate().all(is_part)
+        id.iter().enumerate().all(is_valid_byte)
     };
+    // A UUID has 36 characters. A name counts as a hash if it begins with 16 hexadecimal digits.
     id.get(..36).is_some_and(is_uuid) || id.get(..16).is_some_and(is_hex)
 }
 
@@ -163,25 +172,26 @@ mod tests {
         let config = folder.path().join("config.yaml");
         let text = "name: n7\ninit: true\ndata-dir: /srv/pods\nimage-dir: /srv/images\n";
         fs::write(&config, text).unwrap();
-        let found = directories(&config, "AWS_REGION=x\nKAGERO_IMAGE_DIR=\"/mnt/i\"\n").unwrap();
-        let paths = [&found.run_dir, &found.data_dir, &found.image_dir];
+        let options =
+            resolve_directories(&config, "AWS_REGION=x\nKAGERO_IMAGE_DIR=\"/mnt/i\"\n").unwrap();
+        let paths = [&options.run_dir, &options.data_dir, &options.image_dir];
         let expected = ["/run/kagero/n7", "/srv/pods", "/mnt/i"];
         assert_eq!(paths.map(|path| path.to_str().unwrap()), expected);
         fs::write(&config, "data-dirs: /srv\n").unwrap();
-        assert!(directories(&config, "").is_err());
+        assert!(resolve_directories(&config, "").is_err());
     }
 
     #[test]
     fn a_directory_is_removed_only_if_the_node_made_everything_in_it() {
         let folder = tempfile::tempdir().unwrap();
-        let at = |path: &str| folder.path().join("data").join(path);
+        let data_path = |path: &str| folder.path().join("data").join(path);
         let create_node_files = || {
-            fs::create_dir_all(at("storage").join(format!("pvc-{ID}_default_db"))).unwrap();
-            fs::create_dir_all(at("pods").join(ID)).unwrap();
-            fs::create_dir_all(at("c/sandboxes")).unwrap();
-            fs::create_dir_all(at("registry/upload-1")).unwrap();
+            fs::create_dir_all(data_path("storage").join(format!("pvc-{ID}_default_db"))).unwrap();
+            fs::create_dir_all(data_path("pods").join(ID)).unwrap();
+            fs::create_dir_all(data_path("c/sandboxes")).unwrap();
+            fs::create_dir_all(data_path("registry/upload-1")).unwrap();
         };
-        for other in [
+        for foreign_path in [
             "photos",
             "storage/20231224-family-photos",
             "users/ada",
@@ -189,18 +199,18 @@ mod tests {
             "registry/docker",
         ] {
             create_node_files();
-            fs::create_dir_all(at(other)).unwrap();
-            let advice = remove_if_node_owned(&at("")).unwrap().unwrap();
-            let name = other.split('/').next().unwrap();
+            fs::create_dir_all(data_path(foreign_path)).unwrap();
+            let advice = remove_if_node_owned(&data_path("")).unwrap().unwrap();
+            let name = foreign_path.split('/').next().unwrap();
             assert!(advice.contains(name), "{advice}");
-            assert!(at(other).exists() && at("pods").join(ID).exists());
-            fs::remove_dir_all(at("")).unwrap();
+            assert!(data_path(foreign_path).exists() && data_path("pods").join(ID).exists());
+            fs::remove_dir_all(data_path("")).unwrap();
         }
         create_node_files();
-        assert_eq!(remove_if_node_owned(&at("")).unwrap(), None);
-        assert!(!at("").exists());
+        assert_eq!(remove_if_node_owned(&data_path("")).unwrap(), None);
+        assert!(!data_path("").exists());
         assert_eq!(
-            remove_if_node_owned(&at("")).unwrap(),
+            remove_if_node_owned(&data_path("")).unwrap(),
             None,
             "a missing folder should not be an error"
         );

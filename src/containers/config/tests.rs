@@ -4,15 +4,16 @@ use super::*;
 use crate::users;
 
 fn config_of(description: &ContainerDescription) -> Result<Config, ConfigError> {
+    // An empty user name means root. The image has empty `/etc/passwd` and `/etc/group` files.
     let user = users::find("", "", "").unwrap();
     let paths = ContainerPaths {
         directory: Path::new("/state/one"),
         cgroup: "/kagero/one",
     };
-    config(&ImageConfig::default(), description, &user, paths)
+    generate(&ImageConfig::default(), description, &user, paths)
 }
 
-fn container_running(command: &str) -> ContainerDescription {
+fn container_with_command(command: &str) -> ContainerDescription {
     ContainerDescription {
         command: vec![command.to_owned()],
         ..ContainerDescription::default()
@@ -21,12 +22,12 @@ fn container_running(command: &str) -> ContainerDescription {
 
 #[test]
 fn a_configuration_round_trips_and_unknown_fields_are_refused() {
-    let config = config_of(&container_running("nginx")).unwrap();
+    let config = config_of(&container_with_command("nginx")).unwrap();
     let text = serde_json::to_string(&config).unwrap();
     assert_eq!(serde_json::from_str::<Config>(&text).unwrap(), config);
     let with_hooks = text.replacen('{', r#"{"hooks":{},"#, 1);
-    let refused = serde_json::from_str::<Config>(&with_hooks).unwrap_err();
-    assert!(refused.to_string().contains("hooks"), "{refused}");
+    let error = serde_json::from_str::<Config>(&with_hooks).unwrap_err();
+    assert!(error.to_string().contains("hooks"), "{error}");
 }
 
 #[test]
@@ -58,17 +59,17 @@ fn image_arguments_are_used_only_with_the_image_entrypoint() {
 #[test]
 fn sysctl_that_would_change_the_host_is_refused() {
     let config_with_sysctl = |name: &str, network: NamespaceChoice| {
-        let mut description = container_running("true");
+        let mut description = container_with_command("true");
         description.sysctls.insert(name.to_owned(), "1".to_owned());
         description.namespaces.network = network;
         config_of(&description)
     };
-    let refused = |name: &str| Err(ConfigError::Sysctl(name.to_owned()));
+    let sysctl_error = |name: &str| Err(ConfigError::Sysctl(name.to_owned()));
     let name = "net.core.somaxconn";
     assert!(config_with_sysctl(name, NamespaceChoice::New).is_ok());
     assert_eq!(
         config_with_sysctl(name, NamespaceChoice::Host),
-        refused(name)
+        sysctl_error(name)
     );
     for name in [
         "kernel.panic",
@@ -78,10 +79,14 @@ fn sysctl_that_would_change_the_host_is_refused() {
     ] {
         assert_eq!(
             config_with_sysctl(name, NamespaceChoice::New),
-            refused(name)
+            sysctl_error(name)
         );
     }
-    let mut description = container_running("true");
+}
+
+#[test]
+fn a_mount_inside_proc_is_refused() {
+    let mut description = container_with_command("true");
     description.mounts.push(crate::description::Mount {
         destination: "/proc/sys".to_owned(),
         source: MountSource::Memory { bytes: None },
@@ -95,15 +100,15 @@ fn sysctl_that_would_change_the_host_is_refused() {
 
 #[test]
 fn a_volume_at_dev_shm_replaces_the_default_mount() {
-    let mut description = container_running("postgres");
+    let mut description = container_with_command("postgres");
     let shm_mount_types = |description: &ContainerDescription| {
         let mounts = config_of(description).unwrap().mounts.into_iter();
-        let at_dev_shm = mounts.filter(|mount| mount.destination == SHARED_MEMORY);
+        let at_dev_shm = mounts.filter(|mount| mount.destination == DEV_SHM);
         at_dev_shm.map(|mount| mount.kind).collect::<Vec<_>>()
     };
     assert_eq!(shm_mount_types(&description), ["tmpfs"]);
     description.mounts.push(crate::description::Mount {
-        destination: SHARED_MEMORY.to_owned(),
+        destination: DEV_SHM.to_owned(),
         source: MountSource::Host("/volume".into()),
         read_only: false,
     });
@@ -111,12 +116,12 @@ fn a_volume_at_dev_shm_replaces_the_default_mount() {
 }
 
 #[test]
-fn all_but_privileged_containers_get_the_app_armor_profile() {
+fn only_unprivileged_containers_get_the_app_armor_profile() {
     for (privileged, expected) in [(false, Some("strict")), (true, None)] {
         let description = ContainerDescription {
             privileged,
             app_armor: Some("strict".to_owned()),
-            ..container_running("nginx")
+            ..container_with_command("nginx")
         };
         let config = serde_json::to_value(config_of(&description).unwrap()).unwrap();
         assert_eq!(config["process"]["apparmorProfile"].as_str(), expected);

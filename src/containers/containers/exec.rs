@@ -17,7 +17,7 @@ use super::Containers;
 use crate::bundle::{self, Plan};
 use crate::error::{Context, Error, StartError};
 use crate::helper;
-use crate::inside::{EnterCommand, ExecReport, Failure, open_null_input};
+use crate::inside::{ExecReport, ExecRequest, Failure, open_null_input};
 use crate::oci::Config;
 use crate::wire::Wire;
 
@@ -38,20 +38,21 @@ pub struct ExecDescription {
     pub terminal: bool,
 }
 
-/// A command that runs in a container. Dropping the `Exec` kills the command.
+/// A command that runs in a container. Dropping this value kills the command.
 #[derive(Debug)]
 pub struct Exec {
-    /// The command's input, if it has a standard input or a terminal. Closing it signals end of file, except on a
-    /// terminal.
+    /// The command's input, if it has a standard input or a terminal. If it is not a terminal, closing it makes the
+    /// command read end of file.
     pub stdin: Option<OwnedFd>,
     /// The command's standard output. With a terminal, it includes standard error.
     pub stdout: Option<OwnedFd>,
     /// The command's standard error; `None` with a terminal.
     pub stderr: Option<OwnedFd>,
+    /// The master side of the command's terminal.
     terminal: Option<OwnedFd>,
     helper: Child,
-    /// The connection to the helper process, which is the command's parent. `None` with another OCI runtime: `helper`
-    /// is then that runtime, and exits with the command's exit code.
+    /// The connection to the helper process, which is the command's parent. `None` if an external OCI runtime is used.
+    /// In that case `helper` is the runtime's process, which exits with the command's exit code.
     wire: Option<Wire>,
 }
 
@@ -60,6 +61,7 @@ impl Exec {
     pub fn wait(&mut self) -> Result<i32, Error> {
         let mut wait = || -> io::Result<i32> {
             let Some(wire) = &self.wire else {
+                // The runtime has no exit code if a signal killed it. Report 255 in that case.
                 return Ok(self.helper.wait()?.code().unwrap_or(255));
             };
             match wire.receive()? {
@@ -73,7 +75,7 @@ impl Exec {
     /// Returns a file that becomes readable when the command has ended. Use it to avoid blocking a thread in
     /// [`wait`](Self::wait).
     pub fn exit_fd(&self) -> Result<OwnedFd, Error> {
-        let file = || -> io::Result<OwnedFd> {
+        let open_fd = || -> io::Result<OwnedFd> {
             let Some(wire) = &self.wire else {
                 let pid = i32::try_from(self.helper.id()).map_err(io::Error::other)?;
                 let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::NotFound)?;
@@ -81,7 +83,7 @@ impl Exec {
             };
             wire.as_fd().try_clone_to_owned()
         };
-        file().context(|| "cannot wait for the command".to_owned())
+        open_fd().context(|| "cannot wait for the command".to_owned())
     }
 
     /// Sets the window size of the command's terminal.
@@ -126,7 +128,8 @@ pub fn give_terminal(command: &mut Command) -> io::Result<OwnedFd> {
     Ok(master)
 }
 
-/// Both ends of the pipes for a command's standard input, output and error.
+/// The pipes for a command's standard input, output and error. `child_ends` go to the command, and this process keeps
+/// the other ends.
 struct Pipes {
     child_ends: [OwnedFd; 3],
     stdin: Option<OwnedFd>,
@@ -134,7 +137,7 @@ struct Pipes {
     stderr: OwnedFd,
 }
 
-fn pipes(has_stdin: bool) -> io::Result<Pipes> {
+fn create_pipes(has_stdin: bool) -> io::Result<Pipes> {
     let (stdin, our_stdin) = if has_stdin {
         let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
         (read, Some(write))
@@ -152,7 +155,7 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
 }
 
 /// Writes the command to an in-memory file, because the command may be too long for one message to the helper.
-fn write_to_memfd(command: &EnterCommand) -> io::Result<OwnedFd> {
+fn write_to_memfd(command: &ExecRequest) -> io::Result<OwnedFd> {
     let file = rustix::fs::memfd_create("command", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(file);
     serde_json::to_writer(&mut file, command)?;
@@ -175,24 +178,24 @@ pub(crate) fn start(
         return Err(StartError::Setup(format!("there is no container {id:?}")));
     };
     if let Some(runtime) = &plan.runtime {
-        return start_by_runtime(containers, id, description, runtime);
+        return start_with_external_runtime(containers, id, description, runtime);
     }
-    let command = EnterCommand {
+    let command = ExecRequest {
         args: description.command.clone(),
         env: description.env.clone(),
         terminal: description.terminal,
     };
     let (wire, helper_end) = Wire::pair().context(context)?;
-    let mut helper = containers.helper(helper::EXEC, &directory);
+    let mut helper = containers.helper_command(helper::EXEC, &directory);
     let helper = helper
         .stdin(OwnedFd::from(helper_end))
         .stdout(Stdio::null())
         .spawn()
         .context(context)?;
-    let pipes = pipes(description.stdin).context(context)?;
-    let file = write_to_memfd(&command).context(context)?;
+    let pipes = create_pipes(description.stdin).context(context)?;
+    let memfd = write_to_memfd(&command).context(context)?;
     let [stdin, stdout, stderr] = &pipes.child_ends;
-    let files = [file.as_fd(), stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
+    let files = [memfd.as_fd(), stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
     let mut exec = Exec {
         stdin: pipes.stdin,
         stdout: Some(pipes.stdout),
@@ -201,6 +204,7 @@ pub(crate) fn start(
         helper,
         wire: None,
     };
+    // The message is empty, because the files contain the whole request.
     wire.send(&(), &files).context(context)?;
     let set_timeout =
         |timeout| set_socket_timeout(&wire, Timeout::Recv, timeout).map_err(io::Error::from);
@@ -210,9 +214,9 @@ pub(crate) fn start(
     match report {
         Some((ExecReport::Started, mut files)) => {
             if let Some(terminal) = files.pop() {
-                let copy = || terminal.try_clone().context(context);
-                exec.stdin = Some(copy()?);
-                exec.stdout = Some(copy()?);
+                let clone_terminal = || terminal.try_clone().context(context);
+                exec.stdin = Some(clone_terminal()?);
+                exec.stdout = Some(clone_terminal()?);
                 exec.stderr = None;
                 exec.terminal = Some(terminal);
             }
@@ -225,8 +229,8 @@ pub(crate) fn start(
     }
 }
 
-/// Runs the command with another OCI runtime (`runc exec`), which enters the container by itself.
-fn start_by_runtime(
+/// Runs the command with an external OCI runtime (`runc exec`), which enters the container by itself.
+fn start_with_external_runtime(
     containers: &Containers,
     id: &str,
     description: &ExecDescription,
@@ -251,7 +255,7 @@ fn start_by_runtime(
     for (name, value) in &description.env {
         command.arg("--env").arg(format!("{name}={value}"));
     }
-    let pipes = pipes(description.stdin).context(context)?;
+    let pipes = create_pipes(description.stdin).context(context)?;
     let [stdin, stdout, stderr] = pipes.child_ends;
     command
         .arg(id)

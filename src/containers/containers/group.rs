@@ -14,7 +14,7 @@ use crate::error::{Context, Error};
 
 impl Containers {
     /// The path of a container's cgroup.
-    pub(super) fn cgroup(&self, id: &str) -> String {
+    pub(super) fn cgroup_path(&self, id: &str) -> String {
         let parent = &self.settings.cgroup;
         match self.group_of(id) {
             Some(group) => format!("{parent}/{}/{id}", group.name),
@@ -28,19 +28,22 @@ impl Containers {
         bundle::read(&directory, GROUP).ok()?
     }
 
-    fn cgroup_of(&self, group: &Group) -> Cgroup {
+    fn cgroup_of_group(&self, group: &Group) -> Cgroup {
         Cgroup::at(&format!("{}/{}", self.settings.cgroup, group.name))
     }
 
     /// Creates a group with its limits, or updates the limits if the group exists.
-    pub(super) fn make_group(&self, group: &Group) -> io::Result<()> {
-        let limits = config::resources(&group.resources, true);
-        self.cgroup_of(group).create(&limits)
+    pub(super) fn create_or_update_group(&self, group: &Group) -> io::Result<()> {
+        let allow_all_devices = true; // devices are restricted in each container's own cgroup
+        let limits = config::oci_resources(&group.resources, allow_all_devices);
+        self.cgroup_of_group(group).create(&limits)
     }
 
     /// Called after a container was removed. Removes the container's group, unless other containers are in the group.
-    pub(super) fn leave_group(&self, group: Option<&Group>) -> io::Result<()> {
-        group.map_or(Ok(()), |group| self.cgroup_of(group).remove_if_empty())
+    pub(super) fn remove_group_if_empty(&self, group: Option<&Group>) -> io::Result<()> {
+        group.map_or(Ok(()), |group| {
+            self.cgroup_of_group(group).remove_if_childless()
+        })
     }
 
     /// Updates the limits of a container's group. Does nothing if the container has no group.
@@ -54,14 +57,14 @@ impl Containers {
         };
         let directory = self.directory(id)?;
         // Also store the new limits, because `list` reads them from `group.json`.
-        let limited = self
-            .make_group(&group)
+        let result = self
+            .create_or_update_group(&group)
             .and_then(|()| bundle::write(&directory, GROUP, &group));
-        limited.context(|| format!("cannot limit the group {}", group.name))
+        result.context(|| format!("cannot limit the group {}", group.name))
     }
 
     /// Returns the total resource usage of a container's group; `None` if it has no group.
     pub fn group_usage(&self, id: &str) -> Option<Usage> {
-        self.cgroup_of(&self.group_of(id)?).usage()
+        self.cgroup_of_group(&self.group_of(id)?).usage()
     }
 }

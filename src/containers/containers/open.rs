@@ -1,5 +1,5 @@
-//! [`Containers::open`]: prepares the state directory, and cleans up after a reboot or after the node's agent was
-//! killed. Then starts the *keeper*, the parent process of all containers.
+//! [`Containers::open`]: prepares the state directory, and cleans up after a reboot or after the *agent* (the node's
+//! process) was killed. Then starts the *keeper*, the parent process of all containers.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -16,8 +16,8 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::net::SocketAddrUnix;
 
-use super::{Containers, PROGRAM, SANDBOXES, Settings, directories};
-use crate::bundle::{self, Ended};
+use super::{Containers, PROGRAM_FILE, SANDBOXES, Settings, list_directories};
+use crate::bundle::{self, ExitRecord};
 use crate::error::{Context, Error};
 use crate::keeper::{self, CONTAINERS, Request};
 use crate::wire::{self, Wire};
@@ -27,7 +27,7 @@ use crate::{helper, inside, sandbox};
 const BOOT_ID_FILE: &str = "boot";
 /// How long a new agent waits for containers that the previous agent had begun to start. A start takes milliseconds,
 /// unless mounting a volume hangs.
-const STARTS_TIMEOUT: Duration = Duration::from_secs(10);
+const PENDING_STARTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the new agent checks whether one of these containers has started.
 const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
@@ -67,14 +67,14 @@ impl Containers {
     /// container and start it again, so the command could run twice.
     fn wait_for_pending_starts(&self) -> io::Result<()> {
         let started_at = Instant::now();
-        for directory in directories(&self.settings.state.join(CONTAINERS))? {
+        for directory in list_directories(&self.settings.state.join(CONTAINERS))? {
             let has_started = || directory.join(bundle::PROCESS).exists();
             if has_started() {
                 continue;
             }
             // The keeper closes this connection if it does not know the container, or if the start fails.
             let keeper = self.send_request(&Request::Wait(directory.clone()), &[])?;
-            while !has_started() && started_at.elapsed() < STARTS_TIMEOUT {
+            while !has_started() && started_at.elapsed() < PENDING_STARTS_TIMEOUT {
                 match poll(
                     &mut [PollFd::new(&keeper, PollFlags::IN)],
                     Some(&POLL_INTERVAL),
@@ -114,14 +114,14 @@ impl Containers {
         let state = &self.settings.state;
         let socket = wire::listen(&state.join(keeper::SOCKET), address)?;
         let status = self
-            .helper(helper::START_KEEPER, state)
+            .helper_command(helper::START_KEEPER, state)
             .arg(&self.settings.cgroup)
             .stdin(socket)
             .status()?;
         // The new keeper answers once it has taken over the containers of the previous keeper.
-        let is_up =
+        let is_ready =
             status.success() && Wire::connect(address).is_ok_and(|keeper| watch(keeper).is_ok());
-        if is_up {
+        if is_ready {
             return Ok(());
         }
         let log = state.join(helper::KEEPER_LOG);
@@ -135,19 +135,19 @@ impl Containers {
     /// Mounts this program read-only in the state directory. Helper processes execute the read-only mount, so a
     /// container cannot overwrite the program through `/proc/<pid>/exe` (CVE-2019-5736).
     fn mount_program(&self) -> io::Result<()> {
-        let (from, to) = (
+        let (source, mount_point) = (
             Path::new(&self.settings.helper[0]),
-            self.settings.state.join(PROGRAM),
+            self.settings.state.join(PROGRAM_FILE),
         );
         let is_same_file = |one: &fs::Metadata, other: &fs::Metadata| {
             (one.dev(), one.ino()) == (other.dev(), other.ino())
         };
-        match fs::metadata(&to) {
-            Ok(mounted) if is_same_file(&mounted, &fs::metadata(from)?) => return Ok(()),
-            Ok(_) => unmount_all(&to)?,
-            Err(_) => fs::write(&to, "")?,
+        match fs::metadata(&mount_point) {
+            Ok(mounted) if is_same_file(&mounted, &fs::metadata(source)?) => return Ok(()),
+            Ok(_) => unmount_all(&mount_point)?,
+            Err(_) => fs::write(&mount_point, "")?,
         }
-        let program = inside::clone_tree(from, false)?;
+        let program = inside::clone_tree(source, false)?;
         change_mount(
             program.as_fd(),
             MountChange {
@@ -155,38 +155,38 @@ impl Containers {
                 ..MountChange::default()
             },
         )?;
-        Ok(inside::attach(program, inside::open_path(&to)?)?)
+        Ok(inside::attach(program, inside::open_path(&mount_point)?)?)
     }
 
     /// If the machine has rebooted, marks all running containers as exited. Their pids may belong to other processes now.
     fn mark_exited_after_reboot(&self) -> io::Result<()> {
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
         let file = self.settings.state.join(BOOT_ID_FILE);
-        if fs::read_to_string(&file).is_ok_and(|earlier| earlier == boot_id) {
+        if fs::read_to_string(&file).is_ok_and(|stored_id| stored_id == boot_id) {
             return Ok(());
         }
-        for directory in directories(&self.settings.state.join(CONTAINERS))? {
+        for directory in list_directories(&self.settings.state.join(CONTAINERS))? {
             if directory.join(bundle::PROCESS).exists() && !directory.join(bundle::EXIT).exists() {
-                let ended = Ended {
+                let exit_record = ExitRecord {
                     code: None,
                     finished_at: Timestamp::now(),
                 };
-                bundle::write(&directory, bundle::EXIT, &ended)?;
+                bundle::write(&directory, bundle::EXIT, &exit_record)?;
             }
         }
         fs::write(file, boot_id)
     }
 
     /// Removes containers and sandboxes that a killed agent had only begun to create. They have no labels yet, so the
-    /// new agent could not find and remove them by itself.
+    /// new agent would never find and remove them otherwise.
     fn remove_unfinished(&self) -> io::Result<()> {
         let state = &self.settings.state;
-        for directory in directories(&state.join(CONTAINERS))? {
+        for directory in list_directories(&state.join(CONTAINERS))? {
             if !directory.join(bundle::CONFIG).exists() {
                 fs::remove_dir_all(directory)?;
             }
         }
-        for directory in directories(&state.join(SANDBOXES))? {
+        for directory in list_directories(&state.join(SANDBOXES))? {
             if !sandbox::is_alive(&directory)? {
                 sandbox::remove(&directory)?;
             }
@@ -199,6 +199,7 @@ impl Containers {
 pub(super) fn watch(keeper: Wire) -> io::Result<OwnedFd> {
     keeper.send(&Request::Watch, &[])?;
     let keeper: OwnedFd = keeper.into();
+    // The keeper confirms the request with one byte.
     match rustix::io::read(&keeper, &mut [0; 1])? {
         0 => Err(io::ErrorKind::ConnectionReset.into()),
         _ => Ok(keeper),

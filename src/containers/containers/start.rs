@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 
-use super::{Containers, Output, PROGRAM};
-use crate::bundle::{self, ImageVolume, Plan, Volume};
+use super::{Containers, Output, PROGRAM_FILE};
+use crate::bundle::{self, ImageVolume, Plan, SubPathVolume};
 use crate::cgroup::Cgroup;
-use crate::config::{self, ContainerPaths, ROOT, VOLUMES};
+use crate::config::{self, ContainerPaths, ROOTFS_DIR, VOLUMES};
 use crate::description::{ContainerDescription, ImageConfig, MountSource, NamespaceChoice};
 use crate::error::{Context, StartError};
 use crate::inside::{self, Failure};
@@ -21,7 +21,7 @@ use crate::oci::Config;
 use crate::state::State;
 use crate::{helper, users};
 
-/// The highest id of a user or group in a user namespace, see [`crate::Users`].
+/// The highest id of a user or group in a user namespace, see [`crate::UserNamespace`].
 const USER_NAMESPACE_ID_MAX: u32 = 65_535;
 
 impl Containers {
@@ -41,14 +41,15 @@ impl Containers {
             }
             created => created.context(|| format!("cannot make {}", directory.display()))?,
         }
-        let started = self.start_in(&directory, id, image, layers, description, output);
-        if started.is_err() {
+        let result = self.start_in(&directory, id, image, layers, description, output);
+        if result.is_err() {
             // Report why the start failed, and ignore errors of the cleanup.
             let _ = self.remove(id);
         }
-        started
+        result
     }
 
+    /// Does the work of [`Self::start`] after the container's directory was created.
     fn start_in(
         &self,
         directory: &Path,
@@ -58,18 +59,18 @@ impl Containers {
         description: &ContainerDescription,
         output: Output,
     ) -> Result<State, StartError> {
-        let read = |path| {
+        let read_file = |path| {
             inside::read_image_file(layers, path)
                 .context(|| format!("cannot read the image's /{path}"))
         };
         let user = description.user.as_deref().unwrap_or(&image.user);
-        let user = users::find(user, &read("etc/passwd")?, &read("etc/group")?)?;
+        let user = users::find(user, &read_file("etc/passwd")?, &read_file("etc/group")?)?;
         if let Some(group) = &description.group {
             let written = bundle::write(directory, bundle::GROUP, group);
             written.context(|| format!("cannot write {}", directory.display()))?;
         }
-        let cgroup = self.cgroup(id);
-        let mut config = config::config(
+        let cgroup = self.cgroup_path(id);
+        let mut config = config::generate(
             image,
             description,
             &user,
@@ -81,10 +82,10 @@ impl Containers {
         if description.namespaces.users.is_some() {
             check_user_namespace_support(description, &config)?;
         }
-        let plan = self.plan(layers, description);
+        let plan = self.build_plan(layers, description);
         if let Some(runtime) = &self.settings.runtime {
             check_runtime_support(runtime, description)?;
-            lower_limits(&mut config);
+            cap_open_files_limit(&mut config);
         }
         write_bundle(directory, &config, &plan)
             .context(|| format!("cannot write {}", directory.display()))?;
@@ -93,15 +94,15 @@ impl Containers {
             created.context(|| format!("cannot make the cgroup {cgroup}"))?;
         }
         if let Some(group) = &description.group {
-            // Set up the group after the container's cgroup. Then removing another container cannot remove the group.
-            let created = self.make_group(group);
+            // The container's cgroup must exist first. Otherwise another container's removal could remove the group.
+            let created = self.create_or_update_group(group);
             created.context(|| format!("cannot make the cgroup {}", group.name))?;
         }
         let start = Start {
             directory: directory.to_owned(),
-            command: self.command(directory, id, plan.runtime.as_deref()),
+            command: self.command_line(directory, id, plan.runtime.as_deref()),
             processes: match &description.namespaces.pid {
-                // Another OCI runtime creates the namespace itself.
+                // An external OCI runtime creates the namespace itself.
                 _ if plan.runtime.is_some() => PidNamespace::Host,
                 NamespaceChoice::New => PidNamespace::Own,
                 NamespaceChoice::Host => PidNamespace::Host,
@@ -134,11 +135,11 @@ impl Containers {
         }
     }
 
-    fn plan(&self, layers: &[PathBuf], description: &ContainerDescription) -> Plan {
+    fn build_plan(&self, layers: &[PathBuf], description: &ContainerDescription) -> Plan {
         let (mut volumes, mut images) = (Vec::new(), Vec::new());
         for (number, mount) in description.mounts.iter().enumerate() {
             match &mount.source {
-                MountSource::Below { directory, path } => volumes.push(Volume {
+                MountSource::SubPath { directory, path } => volumes.push(SubPathVolume {
                     number,
                     directory: directory.clone(),
                     path: path.clone(),
@@ -160,20 +161,20 @@ impl Containers {
                 .namespaces
                 .users
                 .as_ref()
-                .map_or(0, |users| users.first),
+                .map_or(0, |users| users.first_host_id),
             stdin: description.stdin && !description.terminal,
             runtime: self.settings.runtime.clone(),
         }
     }
 
     /// The command line of a container's first process.
-    fn command(&self, directory: &Path, id: &str, runtime: Option<&Path>) -> Vec<PathBuf> {
+    fn command_line(&self, directory: &Path, id: &str, runtime: Option<&Path>) -> Vec<PathBuf> {
         let helper_name = if runtime.is_some() {
             helper::RUNTIME
         } else {
             helper::CONTAINER
         };
-        let mut command = vec![self.settings.state.join(PROGRAM)];
+        let mut command = vec![self.settings.state.join(PROGRAM_FILE)];
         command.extend(self.settings.helper[1..].iter().map(PathBuf::from));
         command.extend([PathBuf::from(helper_name), directory.to_owned()]);
         if let Some(runtime) = runtime {
@@ -196,16 +197,23 @@ impl Containers {
 }
 
 fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()> {
-    for name in [ROOT, VOLUMES, bundle::LAYERS, bundle::UPPER, bundle::WORK] {
+    for name in [
+        ROOTFS_DIR,
+        VOLUMES,
+        bundle::LAYERS,
+        bundle::UPPER,
+        bundle::WORK,
+    ] {
         fs::create_dir(directory.join(name))?;
     }
     for (number, layer) in plan.layers.iter().enumerate() {
         let layer_path = directory.join(bundle::LAYERS).join(number.to_string());
-        if plan.root_user == 0 {
-            symlink(layer, layer_path)?;
-        } else {
-            // In a user namespace, the layer is mounted on this directory later, with its file owners mapped.
+        let has_user_namespace = plan.root_user != 0;
+        if has_user_namespace {
+            // The layer is mounted on this directory later, with its file owners mapped to the user namespace.
             fs::create_dir(layer_path)?;
+        } else {
+            symlink(layer, layer_path)?;
         }
     }
     chown(
@@ -219,7 +227,7 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
 
 /// Lowers a container's limit of open files to the limit of this process. runc fails if it is asked for a limit above
 /// its own.
-fn lower_limits(config: &mut Config) {
+fn cap_open_files_limit(config: &mut Config) {
     let own_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     for limit in &mut config.process.rlimits {
         limit.hard = limit.hard.min(own_limit);
@@ -227,7 +235,7 @@ fn lower_limits(config: &mut Config) {
     }
 }
 
-/// Refuses the features that work only with Kagero's own runtime, and not yet with another OCI runtime.
+/// Refuses the features that work only with Kagero's own runtime, and not yet with an external OCI runtime.
 fn check_runtime_support(
     runtime: &Path,
     description: &ContainerDescription,

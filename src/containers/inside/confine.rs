@@ -27,13 +27,14 @@ pub(super) fn set_app_armor_profile(config: &Config) -> Result<(), Failure> {
     })
 }
 
-/// Enters the working directory, which must lie in the container: a link to an inherited open directory would lead to
-/// the host (CVE-2024-21626).
+/// Enters the working directory, and checks that it is inside the container. Otherwise a path such as `/proc/self/fd/7`
+/// could lead to an open directory of the host (CVE-2024-21626).
 pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {
     let change_directory = || -> io::Result<bool> {
         std::env::set_current_dir(path)?;
-        // The kernel returns a path that is not absolute for a directory outside of this root.
-        Ok(std::env::current_dir()?.is_absolute())
+        // For a directory outside of the container's root, the kernel returns a path that is not absolute.
+        let is_inside_container = std::env::current_dir()?.is_absolute();
+        Ok(is_inside_container)
     };
     match change_directory() {
         Ok(true) => Ok(()),
@@ -70,7 +71,7 @@ pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
 /// that change, loading the filter would need `no_new_privs`, which breaks `sudo`.
 pub(super) fn confine(config: &Config) -> Result<(), Failure> {
     set_rlimits(config)?;
-    let kept_capabilities = drop_capabilities(&config.process.capabilities.bounding)?;
+    let kept_capabilities = limit_bounding_set(&config.process.capabilities.bounding)?;
     if config.process.no_new_privileges {
         rustix::thread::set_no_new_privs(true).context(|| "cannot set no_new_privs".to_owned())?;
     }
@@ -93,13 +94,13 @@ pub(super) fn confine(config: &Config) -> Result<(), Failure> {
         rustix::thread::set_thread_res_uid(uid, uid, uid)
     };
     become_user().context(|| format!("cannot become user {}:{}", user.uid, user.gid))?;
-    restrict_capabilities(kept_capabilities).context(|| "cannot give up capabilities".to_owned())
+    limit_permitted_set(kept_capabilities).context(|| "cannot give up capabilities".to_owned())
 }
 
 /// Drops all capabilities except `kept`. This must happen before `exec`, because `exec` resolves the program's path
-/// with the caller's capabilities. With `SYS_PTRACE`, that path could lead to the host's files: through
-/// `/proc/<pid>/root` of another container that is starting in the same pid namespace.
-fn restrict_capabilities(kept: CapabilitySet) -> Result<(), Errno> {
+/// with the caller's capabilities. With `SYS_PTRACE`, the path could go through `/proc/<pid>/root` of another container
+/// that is still starting in the same pid namespace, and reach the host's files.
+fn limit_permitted_set(kept: CapabilitySet) -> Result<(), Errno> {
     let remaining = rustix::thread::capabilities(None)?.permitted & kept;
     let sets = CapabilitySets {
         effective: remaining,
@@ -122,7 +123,7 @@ fn set_rlimits(config: &Config) -> Result<(), Failure> {
             maximum: Some(hard),
         };
         let result = match setrlimit(resource, rlimit(limit.hard)) {
-            // Raising the hard limit needs CAP_SYS_RESOURCE.
+            // Raising the hard limit needs CAP_SYS_RESOURCE. Without that capability, keep the current hard limit.
             Err(Errno::PERM) => {
                 let current_max = getrlimit(resource).maximum.unwrap_or(limit.hard);
                 setrlimit(resource, rlimit(current_max.min(limit.hard)))
@@ -136,24 +137,25 @@ fn set_rlimits(config: &Config) -> Result<(), Failure> {
 
 /// Removes all capabilities except `kept` from the bounding set, so that even root lacks them after `exec`. Returns
 /// `kept` as a set.
-fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
-    let mut numbers = Vec::new();
+fn limit_bounding_set(kept: &[String]) -> Result<CapabilitySet, Failure> {
+    let mut kept_numbers = Vec::new();
     for name in kept {
-        numbers.push(capabilities::number(name).context(|| "capabilities".to_owned())?);
+        kept_numbers.push(capabilities::number_of(name).context(|| "capabilities".to_owned())?);
     }
     let drop_others = || -> Result<(), Errno> {
         for number in 0..CAPABILITIES_MAX {
             let capability = CapabilitySet::from_bits_retain(1 << number);
-            if numbers.contains(&number) {
+            if kept_numbers.contains(&number) {
                 continue;
             }
             match rustix::thread::remove_capability_from_bounding_set(capability) {
-                // The kernel knows no capabilities from this number on.
+                // This number is above the kernel's last capability.
                 Err(Errno::INVAL) => break,
                 other => other?,
             }
         }
-        // Inheritable capabilities would come back with programs that have file capabilities (CVE-2022-24769).
+        // Clear the inheritable set. Otherwise a program with file capabilities could regain the dropped capabilities
+        // (CVE-2022-24769).
         let current = rustix::thread::capabilities(None)?;
         let inheritable = CapabilitySet::empty();
         rustix::thread::set_capabilities(
@@ -166,8 +168,8 @@ fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
         rustix::thread::clear_ambient_capability_set()
     };
     drop_others().context(|| "cannot drop capabilities".to_owned())?;
-    let bits = numbers
+    let bits = kept_numbers
         .iter()
-        .fold(0_u64, |all, number| all | (1_u64 << *number));
+        .fold(0_u64, |bits, number| bits | (1_u64 << *number));
     Ok(CapabilitySet::from_bits_retain(bits))
 }

@@ -13,8 +13,8 @@ use rustix::thread::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Failure, cannot_execute, command, confine, take_wire, terminal};
-use crate::bundle::{self, Running};
+use super::{Context, Failure, build_command, confine, exec_failure, take_wire, terminal};
+use crate::bundle::{self, StartRecord};
 use crate::cgroup::Cgroup;
 use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
@@ -22,17 +22,19 @@ use crate::wire::Wire;
 
 /// The command to run. It is sent as a file because it may exceed the size limit of a [`Wire`] message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Command {
+pub(crate) struct ExecRequest {
     pub(crate) args: Vec<String>,
     /// Environment variables in addition to the container's.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) terminal: bool,
 }
 
-/// The reports that the helper (the process that runs this module) sends about the command, in this order.
+/// The reports about the command that the helper process sends to the node's process. The first report is `Started` or
+/// `Failed`. `Ended` follows `Started`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ExecReport {
-    /// The command is running. If it has a terminal, the master side comes with this message.
+    /// The command is running. If it has a terminal, the file descriptor of the master side is attached to this
+    /// message.
     Started,
     /// The command could not be started.
     Failed(Failure),
@@ -49,9 +51,9 @@ pub(crate) fn enter(directory: &Path) -> io::Result<()> {
     match start(directory, files, &wire) {
         Ok(mut child) => {
             let status = child.wait()?;
-            let signal = status.signal().map(|signal| 128 + signal);
+            let signal_exit_code = status.signal().map(|signal| 128 + signal);
             wire.send(
-                &ExecReport::Ended(status.code().or(signal).unwrap_or(255)),
+                &ExecReport::Ended(status.code().or(signal_exit_code).unwrap_or(255)),
                 &[],
             )
         }
@@ -59,6 +61,8 @@ pub(crate) fn enter(directory: &Path) -> io::Result<()> {
     }
 }
 
+/// Enters the container and starts the command. `files` are the file with the [`ExecRequest`], and then the command's
+/// standard input, output and error.
 fn start(
     directory: &Path,
     files: Vec<OwnedFd>,
@@ -66,16 +70,16 @@ fn start(
 ) -> Result<std::process::Child, Failure> {
     let mut files = files.into_iter();
     let request_file = files.next().or_setup_failure("no command")?;
-    let request: Command = serde_json::from_reader(std::fs::File::from(request_file))
+    let request: ExecRequest = serde_json::from_reader(std::fs::File::from(request_file))
         .context(|| "cannot read the command".to_owned())?;
     let (mut config, _) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
-    set_environment(&mut config, &request.env);
+    override_environment(&mut config, &request.env);
     confine::set_app_armor_profile(&config)?;
     enter_container(directory, &config)?;
     confine::enter_working_directory(&config.process.cwd)?;
 
-    let mut command = command(&request.args, &config.process.env);
+    let mut command = build_command(&request.args, &config.process.env);
     let mut terminal_master = None;
     if request.terminal {
         // This process has already entered the user namespace, if there is one. So root's id is 0 here.
@@ -103,8 +107,8 @@ fn start(
     confine::confine(&config)?;
     let child = command
         .spawn()
-        .map_err(|error| cannot_execute(&request.args[0], &error))?;
-    // Close our copies of the command's output files: the reader sees the end only when all copies are closed.
+        .map_err(|error| exec_failure(&request.args[0], &error))?;
+    // Close our copies of the command's output files: the reader gets end of file only when all copies are closed.
     command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -125,7 +129,7 @@ impl<T> OrSetupFailure<T> for Option<T> {
     }
 }
 
-fn set_environment(config: &mut Config, extra_env: &[(String, String)]) {
+fn override_environment(config: &mut Config, extra_env: &[(String, String)]) {
     for (name, value) in extra_env {
         let prefix = format!("{name}=");
         config
@@ -138,10 +142,10 @@ fn set_environment(config: &mut Config, extra_env: &[(String, String)]) {
 
 /// Enters the cgroup and all namespaces of the container's first process.
 fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
-    let running: Option<Running> = bundle::read(directory, bundle::PROCESS)
+    let start_record: Option<StartRecord> = bundle::read(directory, bundle::PROCESS)
         .context(|| "cannot read the container's process".to_owned())?;
-    let running = running.or_setup_failure("the container does not run")?;
-    let process = running.process.open();
+    let start_record = start_record.or_setup_failure("the container does not run")?;
+    let process = start_record.process.open();
     let process = process.map_err(|_| Failure::Setup("the container does not run".to_owned()))?;
     Cgroup::at(&config.linux.cgroups_path)
         .enter()
@@ -160,7 +164,8 @@ fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
     let enter = || -> Result<(), Errno> {
         move_into_thread_name_spaces(process.as_fd(), namespaces)?;
         if namespaces.contains(ThreadNameSpaceType::USER) {
-            // The host's root is not mapped in the user namespace and could not change the terminal's owner.
+            // Become the namespace's root. The host's root has no id there, so it could not change the terminal's
+            // owner.
             set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
             set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
         }

@@ -152,8 +152,13 @@ pub(super) fn mount_all(
             }
         }
     }
-    open_or_create(root, &config.process.cwd, CreateIfMissing::Directory, within_root())
-        .context(|| format!("cannot make the working directory {:?}", config.process.cwd))?;
+    open_or_create(
+        root,
+        &config.process.cwd,
+        CreateIfMissing::Directory,
+        within_root(),
+    )
+    .context(|| format!("cannot make the working directory {:?}", config.process.cwd))?;
     mask_paths(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
     if config.root.readonly {
         let read_only = MountChange {
@@ -236,7 +241,12 @@ fn bind_mount(root: &OwnedFd, mount: &Mount, user_namespace: Option<&OwnedFd>) -
 
 /// Mounts the container's own cgroups, where programs read their limits.
 fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
-    let target = open_or_create(root, &mount.destination, CreateIfMissing::Directory, within_root())?;
+    let target = open_or_create(
+        root,
+        &mount.destination,
+        CreateIfMissing::Directory,
+        within_root(),
+    )?;
     let new_mount = |kind: &str, options: &[&str]| {
         let all_options = mount
             .options
@@ -328,7 +338,8 @@ fn populate_dev(root: &OwnedFd) -> io::Result<()> {
 /// Mounts over the masked paths, which a container must not read.
 fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
     for path in &config.linux.masked_paths {
-        let masked_path = match open_or_create(root, path, CreateIfMissing::Nothing, within_root()) {
+        let masked_path = match open_or_create(root, path, CreateIfMissing::Nothing, within_root())
+        {
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             masked_path => masked_path?,
         };

@@ -17,7 +17,7 @@ use rustix::mount::{
 
 use super::{Context, Failure};
 use crate::bundle::{ImageVolume, LAYERS, Plan, UPPER, WORK};
-use crate::config::{ROOT, VOLUMES};
+use crate::config::{ROOTFS_DIR, VOLUMES};
 
 /// The maximum number of bytes that are read from a file of an image, such as `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -78,7 +78,7 @@ pub(super) fn mount(
     } else {
         MountFlags::NODEV
     };
-    mount_overlay(LAYERS, Path::new(ROOT), flags, options).context(|| {
+    mount_overlay(LAYERS, Path::new(ROOTFS_DIR), flags, options).context(|| {
         let layer_count = plan.layers.len();
         format!(
             "cannot mount {layer_count} layers as an overlay in {} (that needs the kernel's module overlay, and --data-dir on ext4, XFS, \
@@ -101,7 +101,7 @@ pub(super) fn mount(
             )
         })?;
     }
-    open_path(Path::new(ROOT)).context(|| "cannot open the root".to_owned())
+    open_path(Path::new(ROOTFS_DIR)).context(|| "cannot open the root".to_owned())
 }
 
 /// Mounts an overlay. The paths in its options are relative to `base_dir`, because the kernel accepts at most one page

@@ -18,7 +18,7 @@ use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
 use super::log::{LineBuffer, Log};
 use super::{Answer, PID_FILE, PidNamespace, RUNTIME_LOG, Start, answer};
-use crate::bundle::{self, Running, STDIN};
+use crate::bundle::{self, STDIN, StartRecord};
 use crate::inside::Failure;
 use crate::processes::{Process, kill_stopped_children};
 use crate::wire::Wire;
@@ -216,8 +216,8 @@ impl Child {
 
     /// Called when the command has been executed. Writes `process.json`, then answers the client.
     pub(super) fn mark_running(&mut self) {
-        let record_start = || -> io::Result<Running> {
-            let running = Running {
+        let record_start = || -> io::Result<StartRecord> {
+            let running = StartRecord {
                 process: self.process,
                 started_at: Timestamp::now(),
             };

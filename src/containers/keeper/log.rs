@@ -23,7 +23,13 @@ pub(super) struct LineBuffer {
 
 impl LineBuffer {
     /// Appends entries for these bytes to `entries`.
-    pub(super) fn push(&mut self, stream: &str, bytes: &[u8], now: Timestamp, entries: &mut Vec<u8>) {
+    pub(super) fn push(
+        &mut self,
+        stream: &str,
+        bytes: &[u8],
+        now: Timestamp,
+        entries: &mut Vec<u8>,
+    ) {
         // Format the time only once. `bytes` may hold 65,536 empty lines, and all other containers wait for this call.
         let prefix = prefix(stream, now);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -174,7 +180,10 @@ mod tests {
         assert_eq!(entries(&[&longest_line]), std::slice::from_ref(&full_entry));
         assert_eq!(entries(&[&longest_text, b"\n"]), [full_entry]);
         let partial_entry = format!("P {}", "x".repeat(PART_BYTES_MAX));
-        assert_eq!(entries(&[&longest_text, b"y\n"]), [partial_entry, "F y".to_owned()]);
+        assert_eq!(
+            entries(&[&longest_text, b"y\n"]),
+            [partial_entry, "F y".to_owned()]
+        );
     }
 
     /// Regression test: the time was formatted for each line, so a container that printed only newlines delayed the

@@ -114,14 +114,26 @@ fn capabilities_allow_their_system_calls() {
     let compile_with =
         |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
     let admin_filter = compile_with("CAP_SYS_ADMIN");
-    let call = |name| run(&admin_filter, X86_64_AUDIT, call_number(name), [CLONE_NEWUSER, 0]);
+    let call = |name| {
+        run(
+            &admin_filter,
+            X86_64_AUDIT,
+            call_number(name),
+            [CLONE_NEWUSER, 0],
+        )
+    };
     for name in ["mount", "clone", "clone3", "bpf"] {
         assert_eq!(call(name), ALLOW, "{name}");
     }
     assert_eq!(call("keyctl"), ERROR(EPERM));
     let time_filter = compile_with("CAP_SYS_TIME");
     assert_eq!(
-        run(&time_filter, X86_64_AUDIT, call_number("settimeofday"), [0, 0]),
+        run(
+            &time_filter,
+            X86_64_AUDIT,
+            call_number("settimeofday"),
+            [0, 0]
+        ),
         ALLOW
     );
 }

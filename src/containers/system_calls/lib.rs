@@ -233,6 +233,21 @@ pub fn auto_reap_children() -> io::Result<()> {
     Ok(())
 }
 
+/// Sends a signal to the process of a pidfd. Unlike rustix's function, this also sends real-time signals.
+pub fn send_signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
+    let (details, flags) = (std::ptr::null::<libc::siginfo_t>(), 0);
+    // SAFETY: the file descriptor is open, the kernel checks the signal's number, and the only pointer is null.
+    to_io_result(unsafe {
+        libc::syscall(
+            libc::SYS_pidfd_send_signal,
+            process.as_raw_fd(),
+            signal,
+            details,
+            flags,
+        )
+    })
+}
+
 /// Makes the command start a new session, with its standard input as the controlling terminal.
 pub fn give_terminal(command: &mut Command) {
     // SAFETY: between fork and exec, the closure only makes two system calls and allocates nothing.

@@ -93,7 +93,10 @@ mod debian_kernel {
         assert!(node.run("member", &group_member).0.out_of_memory);
         assert_eq!(read_cgroup_file(&node, "pod/memory.max"), "16777216");
         let fork_script = "for i in 1 2 3 4 5 6; do sleep 100 & echo $i; done 2>/dev/null";
-        assert_eq!(node.run("forks", &with_limits(fork_script)).1, "1\n2\n3\n4\n");
+        assert_eq!(
+            node.run("forks", &with_limits(fork_script)).1,
+            "1\n2\n3\n4\n"
+        );
 
         let script = "cat /sys/fs/cgroup/memory.max /proc/self/oom_score_adj
             (echo max >/sys/fs/cgroup/memory.max) 2>/dev/null || echo read-only; exec sleep 100";

@@ -56,7 +56,10 @@ impl Agent {
     }
 
     fn wait_for_output(&mut self, word: &str) {
-        assert!(self.output.any(|line| line.unwrap() == word), "the agent failed");
+        assert!(
+            self.output.any(|line| line.unwrap() == word),
+            "the agent failed"
+        );
     }
 
     /// Called in the agent's process. Opens the node's containers, and returns them with the image's layers.
@@ -111,7 +114,12 @@ fn exit_codes_survive_the_agent() {
         let state = node.containers().state(&id).unwrap();
         assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
         let last_input = true;
-        let input = node.containers().attach(&id, last_input).unwrap().stdin.unwrap();
+        let input = node
+            .containers()
+            .attach(&id, last_input)
+            .unwrap()
+            .stdin
+            .unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
         drop(input);
         let exit = node.containers().wait(&id, TIMEOUT).unwrap().unwrap();
@@ -363,7 +371,12 @@ fn exits_are_recorded_on_a_full_disk() {
     fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("the disk is full again");
     let make_exit = |id: &str| {
         let last_input = true;
-        let input = node.containers().attach(id, last_input).unwrap().stdin.unwrap();
+        let input = node
+            .containers()
+            .attach(id, last_input)
+            .unwrap()
+            .stdin
+            .unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
     };
     make_exit("usual");

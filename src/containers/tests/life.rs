@@ -22,7 +22,10 @@ fn a_container_runs_and_its_exit_code_is_read() {
     lines.sort_unstable();
     assert_eq!(lines, ["hello", "oh"]);
     let second_start = node.try_start("one", &ImageConfig::default(), &shell("true"));
-    assert!(matches!(second_start, Err(StartError::Exists(_))), "{second_start:?}");
+    assert!(
+        matches!(second_start, Err(StartError::Exists(_))),
+        "{second_start:?}"
+    );
 
     node.containers().remove("one").unwrap();
     assert_eq!(node.containers().state("one").unwrap(), None);
@@ -133,13 +136,28 @@ fn a_failed_start_reports_why_and_leaves_no_container() {
 }
 
 #[test]
+fn the_stop_signal_may_be_a_real_time_signal() {
+    let node = Node::new();
+    let image = ImageConfig {
+        stop_signal: "SIGRTMIN+3".to_owned(),
+        ..ImageConfig::default()
+    };
+    let with_handler = shell("trap 'exit 3' 37; echo ready; while :; do sleep 0.05; done");
+    node.try_start("systemd", &image, &with_handler).unwrap();
+    node.wait_for_output("systemd", "ready\n");
+    let exit = node.containers().stop("systemd", TIMEOUT).unwrap().unwrap();
+    assert_eq!(exit.code, Some(3));
+}
+
+#[test]
 fn container_that_ignores_its_stop_signal_is_killed() {
     let node = Node::new();
     let image = ImageConfig {
         stop_signal: "SIGUSR1".to_owned(),
         ..ImageConfig::default()
     };
-    let with_handler = shell("trap 'echo bye; exit 3' USR1; echo ready; while :; do sleep 0.05; done");
+    let with_handler =
+        shell("trap 'echo bye; exit 3' USR1; echo ready; while :; do sleep 0.05; done");
     node.try_start("obeys", &image, &with_handler).unwrap();
     node.wait_for_output("obeys", "ready\n");
     let exit = node.containers().stop("obeys", TIMEOUT).unwrap().unwrap();
@@ -221,7 +239,10 @@ fn a_group_shares_its_limits() {
         .limit_group("modest", &higher_limits)
         .unwrap();
     let listed = node.containers().list().unwrap();
-    let groups: Vec<_> = listed.iter().map(|container| container.group_limits).collect();
+    let groups: Vec<_> = listed
+        .iter()
+        .map(|container| container.group_limits)
+        .collect();
     assert_eq!(groups, [Some(resources), Some(higher_limits)]);
     // Try the paths of both cgroup v2 and v1. Only one of them exists.
     let hierarchies = ["", "memory"].map(|name| Path::new("/sys/fs/cgroup").join(name));

@@ -36,7 +36,8 @@ fn the_limits_are_written_to_the_parent_cgroup() {
         ]
     };
     for (hierarchy, file, value) in expected {
-        let text = fs::read_to_string(format!("/sys/fs/cgroup{hierarchy}{parent_cgroup}/{file}")).unwrap();
+        let text =
+            fs::read_to_string(format!("/sys/fs/cgroup{hierarchy}{parent_cgroup}/{file}")).unwrap();
         assert_eq!(text.trim(), value, "{file}");
     }
 }
@@ -87,8 +88,12 @@ fn a_refused_limit_does_not_prevent_the_others() {
         pids: Some(100),
         ..Resources::default()
     };
-    let error = limit_cgroup(parent_cgroup, &limits).unwrap_err().to_string();
+    let error = limit_cgroup(parent_cgroup, &limits)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("the cpu controller"), "{error}");
-    let read = |hierarchy: &str| fs::read_to_string(format!("/sys/fs/cgroup{hierarchy}{parent_cgroup}/pids.max"));
+    let read = |hierarchy: &str| {
+        fs::read_to_string(format!("/sys/fs/cgroup{hierarchy}{parent_cgroup}/pids.max"))
+    };
     assert_eq!(read("").or_else(|_| read("/pids")).unwrap(), "100\n");
 }

@@ -31,7 +31,8 @@ fn no_file_of_the_host_is_open_inside() {
     // Leak a copy of the descriptor to child processes by clearing its close-on-exec flag.
     let leaked = rustix::io::fcntl_dupfd_cloexec(&host_root, 20).unwrap();
     rustix::io::fcntl_setfd(&leaked, rustix::io::FdFlags::empty()).unwrap();
-    let list_script = "for file in /proc/self/fd/*; do echo ${file##*/}; done | sort -n | tr '\\n' ' '";
+    let list_script =
+        "for file in /proc/self/fd/*; do echo ${file##*/}; done | sort -n | tr '\\n' ' '";
     let (_, output) = node.run("list", &shell(&format!("exec 2>/dev/null; {list_script}")));
     assert!(output.starts_with("0 1 2") && output.len() < 12, "{output}");
     for number in (3..12).chain([leaked.as_raw_fd()]) {
@@ -106,11 +107,22 @@ fn a_program_is_looked_for_with_the_containers_rights() {
     let without_capability = |dropped: &str| ContainerDescription {
         command: vec!["/closed/true".to_owned()],
         capabilities_drop: vec![dropped.to_owned()],
-        mounts: vec![mount_at("/closed", MountSource::Host(forbidden_dir.clone()), READ_ONLY)],
+        mounts: vec![mount_at(
+            "/closed",
+            MountSource::Host(forbidden_dir.clone()),
+            READ_ONLY,
+        )],
         ..ContainerDescription::default()
     };
-    assert_eq!(node.run("may", &without_capability("NET_RAW")).0.code, Some(0));
-    let refused = node.try_start("may-not", &ImageConfig::default(), &without_capability("ALL"));
+    assert_eq!(
+        node.run("may", &without_capability("NET_RAW")).0.code,
+        Some(0)
+    );
+    let refused = node.try_start(
+        "may-not",
+        &ImageConfig::default(),
+        &without_capability("ALL"),
+    );
     let output = refused.unwrap_err().to_string();
     assert!(output.contains("Permission denied"), "{output}");
 }
@@ -263,7 +275,7 @@ fn a_sub_path_cannot_leave_its_volume() {
     fs::create_dir_all(volume.join("logs/today")).unwrap();
     fs::write(volume.join("logs/today/file"), "text\n").unwrap();
     symlink("/etc", volume.join("out")).unwrap();
-    let sub_path = |path: &str| MountSource::Below {
+    let sub_path = |path: &str| MountSource::SubPath {
         directory: volume.clone(),
         path: path.into(),
     };
@@ -357,7 +369,11 @@ fn no_devices_are_created_in_a_volume_at_dev() {
     fs::write(volume.join("own"), "").unwrap();
     for id in ["first", "again"] {
         let container = ContainerDescription {
-            mounts: vec![mount_at("/dev", MountSource::Host(volume.clone()), WRITABLE)],
+            mounts: vec![mount_at(
+                "/dev",
+                MountSource::Host(volume.clone()),
+                WRITABLE,
+            )],
             ..shell("ls /dev")
         };
         let (exit, output) = node.run(id, &container);
@@ -454,14 +470,21 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
         echo x >/data/file; echo x >/tmp/file; echo x >/dev/null && echo ready; exec sleep 100";
     let container = ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mount_at("/data", MountSource::Host(volume.clone()), WRITABLE)],
+        mounts: vec![mount_at(
+            "/data",
+            MountSource::Host(volume.clone()),
+            WRITABLE,
+        )],
         ..shell(script)
     };
     let kagero_containers::State::Running { pid, .. } = node.start("rootless", &container) else {
         panic!("the container is not running");
     };
     node.wait_for_output("rootless", "0\n0\n0\n0\n 0 300000 65536\nready\n");
-    assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), first_host_uid);
+    assert_eq!(
+        fs::metadata(format!("/proc/{pid}")).unwrap().uid(),
+        first_host_uid
+    );
     // Files in a volume are stored with the ids seen inside the pod, so that other pods can read them.
     assert_eq!(fs::metadata(volume.join("file")).unwrap().uid(), 0);
     let command = ["/bin/sh", "-c", "id -u; touch /tmp/new && echo done"]

@@ -1,5 +1,5 @@
-//! Metrics of the types Pods, Object and External. Other API servers provide them, and the leader reads them from there
-//! (`actors/leader/outside_metrics.rs`).
+//! Metrics of the types Pods, Object and External. Extension API servers outside of Kagero provide these metrics, and
+//! the leader reads them from those servers (`actors/leader/outside_metrics.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::replicas::{Goal, Proposal, Sample, propose, replicas_for_average, replicas_for_value};
-use super::{Measured, Target, find_target};
+use super::{MetricResult, Target, find_target};
 use crate::resource::cache::pods::{condition, is_terminating, phase};
 use crate::resource::outside_metrics::{MetricQuery, Reading, Readings, Subject};
 use crate::resource::schema::quantity::Quantity;
-use crate::resource::selector::text;
+use crate::resource::selector::selector_text;
 use crate::resource::{Cache, ObjectKey};
 
 /// The maximum number of metrics read per namespace, and in total. Each metric needs its own connection, which costs a
@@ -26,15 +26,16 @@ const METRICS_MAX: usize = 1_024;
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
 /// A metric that another API server provides.
-struct Source<'a> {
+struct OutsideMetric<'a> {
     metric: &'a MetricIdentifier,
     goal: &'a MetricTarget,
+    /// The object that the metric describes. Only metrics of the type Object have one.
     object: Option<&'a CrossVersionObjectReference>,
     /// The condition's reason if the metric cannot be read.
     failure_reason: &'static str,
 }
 
-fn source(spec: &MetricSpec) -> Option<Source<'_>> {
+fn outside_metric(spec: &MetricSpec) -> Option<OutsideMetric<'_>> {
     let (metric, goal, object, failure_reason) = match (&spec.pods, &spec.object, &spec.external) {
         (Some(source), ..) => (&source.metric, &source.target, None, "FailedGetPodsMetric"),
         (_, Some(source), _) => {
@@ -54,7 +55,7 @@ fn source(spec: &MetricSpec) -> Option<Source<'_>> {
         ),
         _ => return None,
     };
-    Some(Source {
+    Some(OutsideMetric {
         metric,
         goal,
         object,
@@ -64,7 +65,7 @@ fn source(spec: &MetricSpec) -> Option<Source<'_>> {
 
 /// The query for a metric; `None` if no other server is needed.
 fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQuery> {
-    let source = source(spec)?;
+    let source = outside_metric(spec)?;
     let selector = source.metric.selector.as_ref();
     let subject = if let Some(object) = source.object {
         Subject::Object {
@@ -84,7 +85,7 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQu
         namespace: namespace.to_owned(),
         metric: source.metric.name.clone(),
         selector: selector
-            .map(|selector| text(&json!(selector)))
+            .map(|selector| selector_text(&json!(selector)))
             .unwrap_or_default(),
         subject,
     })
@@ -130,13 +131,16 @@ fn readings_of(cache: &Cache, query: &MetricQuery) -> Option<Readings> {
     })
 }
 
-/// The queries that autoscalers need other API servers to answer, as far as the limits allow.
+/// The queries that the leader must send to other API servers for all autoscalers. Queries beyond the limits are left
+/// out.
 pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
     let mut queries = BTreeSet::<MetricQuery>::new();
     for (key, scaler) in cache.list::<HorizontalPodAutoscaler>() {
         let Some(spec) = &scaler.spec else { continue };
         let metrics = spec.metrics.as_deref().unwrap_or_default();
-        if metrics.iter().all(|metric| source(metric).is_none())
+        if metrics
+            .iter()
+            .all(|metric| outside_metric(metric).is_none())
             || is_at_limit(queries.iter(), &key.namespace)
         {
             continue;
@@ -181,8 +185,8 @@ pub(super) fn measure(
     namespace: &str,
     target: &Target,
     pods: &[&Pod],
-) -> Option<Result<Measured, (&'static str, String)>> {
-    let (source, query) = (source(spec)?, query(spec, namespace, target)?);
+) -> Option<Result<MetricResult, (&'static str, String)>> {
+    let (source, query) = (outside_metric(spec)?, query(spec, namespace, target)?);
     let measured = match &readings_of(cache, &query) {
         None => Err("it was not read yet".to_owned()),
         Some(Err(why)) => Err(why.clone()),
@@ -192,13 +196,13 @@ pub(super) fn measure(
         Some(Ok(readings)) => measure_value_metric(spec, &source, target, pods, readings),
     };
     let name = &source.metric.name;
-    let explain = |why| {
+    let with_reason = |why| {
         (
             source.failure_reason,
             format!("unable to get metric {name}: {why}"),
         )
     };
-    Some(measured.map_err(explain))
+    Some(measured.map_err(with_reason))
 }
 
 /// Parses a metric's target value into thousandths of its unit.
@@ -209,17 +213,17 @@ fn parse_millis(
 }
 
 fn format_millis(millis: u64) -> String {
-    Quantity::from_millis(millis).decimal()
+    Quantity::from_millis(millis).format_decimal()
 }
 
-/// A metric with a value for each pod.
+/// Measures a Pods metric, which has a value for each pod.
 fn measure_pods_metric(
     spec: &MetricSpec,
-    source: &Source<'_>,
+    source: &OutsideMetric<'_>,
     target: &Target,
     pods: &[&Pod],
     readings: &[Reading],
-) -> Result<Measured, String> {
+) -> Result<MetricResult, String> {
     let target_value = parse_millis(source.goal.average_value.as_ref());
     let target_value = target_value.ok_or("the target has no averageValue")?;
     let by_pod: BTreeMap<&str, u64> = readings
@@ -240,7 +244,7 @@ fn measure_pods_metric(
     }
     let proposal = propose(&samples, target.replicas, Goal::Average(target_value))?;
     let current = json!({"averageValue": format_millis(proposal.average)});
-    Ok(Measured {
+    Ok(MetricResult {
         proposal,
         name: format!("pods metric {}", source.metric.name),
         status: json!({"type": spec.type_, "pods": {"metric": source.metric, "current": current}}),
@@ -250,20 +254,20 @@ fn measure_pods_metric(
 /// Measures an Object or External metric. Its value covers all pods together. Several readings are added up.
 fn measure_value_metric(
     spec: &MetricSpec,
-    source: &Source<'_>,
+    source: &OutsideMetric<'_>,
     target: &Target,
     pods: &[&Pod],
     readings: &[Reading],
-) -> Result<Measured, String> {
+) -> Result<MetricResult, String> {
     let value = readings
         .iter()
         .fold(0_u64, |sum, reading| sum.saturating_add(reading.millis));
     let (replicas, current) =
         if let Some(target_value) = parse_millis(source.goal.average_value.as_ref()) {
-            let pods = target.current_replicas;
-            let average = value.div_ceil(u64::try_from(pods).unwrap_or(1).max(1));
+            let pod_count = target.current_replicas;
+            let average = value.div_ceil(u64::try_from(pod_count).unwrap_or(1).max(1));
             (
-                replicas_for_average(value, target_value, pods),
+                replicas_for_average(value, target_value, pod_count),
                 json!({"averageValue": format_millis(average)}),
             )
         } else {
@@ -286,7 +290,7 @@ fn measure_value_metric(
         }
         None => ("external", "external"),
     };
-    Ok(Measured {
+    Ok(MetricResult {
         proposal: Proposal {
             replicas,
             utilization: 0,

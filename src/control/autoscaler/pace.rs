@@ -1,8 +1,8 @@
 //! Limits how fast a workload grows and shrinks. The limits depend on `spec.behavior` and on the [`History`] of recent
 //! recommendations (the replica counts that the metrics asked for) and size changes.
 //!
-//! Kubernetes' controller keeps this history in memory. Here it is an annotation, so that the next leader continues
-//! with it. The annotation changes only when the recommendation changes.
+//! Kubernetes' controller keeps this history in memory. Kagero stores the history in an annotation, so that the next
+//! leader can use it. The annotation changes only when the recommendation changes.
 
 use std::time::Duration;
 
@@ -12,26 +12,27 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The annotation with a [`History`].
-pub(super) const HISTORY: &str = "kagero.dev/autoscaler-history";
+/// The annotation that holds a [`History`] as JSON.
+pub(super) const HISTORY_ANNOTATION: &str = "kagero.dev/autoscaler-history";
 /// The default stabilization window for scaling down, as in Kubernetes.
 const SCALE_DOWN_WINDOW: Duration = Duration::from_secs(300);
-/// The maximum number of entries in each list, in case the recommendation changes at every check.
+/// The maximum number of entries in each list of a [`History`], in case the recommendation changes at every check.
 const ENTRIES_MAX: usize = 256;
 
 /// The recent recommendations and changes, each with its time in seconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
-    /// The recommendations. Each is valid from its time until the next one.
+    /// The recommendations, as `(time, replicas)`. Each is valid from its time until the time of the next one.
     wanted: Vec<(i64, i32)>,
-    /// By how many replicas the workload was changed.
+    /// The size changes, as `(time, replicas added)`. The number is negative if replicas were removed.
     changes: Vec<(i64, i32)>,
 }
 
 /// The reason and the message of a condition.
 pub(super) type Explanation = (&'static str, &'static str);
 
-const READY: Explanation = ("ReadyForNewScale", "recommended size matches current size");
+const READY_FOR_NEW_SCALE: Explanation =
+    ("ReadyForNewScale", "recommended size matches current size");
 const WITHIN_RANGE: Explanation = (
     "DesiredWithinRange",
     "the desired count is within the acceptable range",
@@ -45,24 +46,24 @@ pub(super) struct Bounds<'a> {
     pub(super) behavior: Option<&'a HorizontalPodAutoscalerBehavior>,
 }
 
-/// The next number of replicas.
+/// The next number of replicas, with the explanations for the autoscaler's conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct ScalingDecision {
     pub(super) replicas: i32,
-    /// Whether an earlier recommendation was applied instead of the newest: `AbleToScale`.
+    /// For the condition `AbleToScale`: says whether an earlier recommendation was applied instead of the newest.
     pub(super) able_to_scale: Explanation,
-    /// Whether a bound was reached, and which: `ScalingLimited`.
+    /// For the condition `ScalingLimited`: whether a limit was reached, and the explanation that names the limit.
     pub(super) scaling_limited: (bool, Explanation),
 }
 
-/// The rules for one direction.
+/// The rules for one direction: scaling up or scaling down.
 struct Rules {
     stabilization_window: Duration,
     select_policy: String,
     policies: Vec<HPAScalingPolicy>,
 }
 
-fn policy(kind: &str, value: i32) -> HPAScalingPolicy {
+fn default_policy(kind: &str, value: i32) -> HPAScalingPolicy {
     HPAScalingPolicy {
         type_: kind.to_owned(),
         value,
@@ -70,8 +71,8 @@ fn policy(kind: &str, value: i32) -> HPAScalingPolicy {
     }
 }
 
-/// The autoscaler's own rules, with Kubernetes' defaults for those that it lacks.
-fn rules(configured: Option<&HPAScalingRules>, is_scale_up: bool) -> Rules {
+/// The autoscaler's configured rules, with Kubernetes' defaults for the fields that are not set.
+fn rules_with_defaults(configured: Option<&HPAScalingRules>, is_scale_up: bool) -> Rules {
     let policies = configured.and_then(|configured| configured.policies.clone());
     let seconds = configured.and_then(|configured| configured.stabilization_window_seconds);
     let seconds = seconds.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
@@ -88,8 +89,8 @@ fn rules(configured: Option<&HPAScalingRules>, is_scale_up: bool) -> Rules {
         policies: policies
             .filter(|policies| !policies.is_empty())
             .unwrap_or_else(|| {
-                let mut policies = vec![policy("Percent", 100)];
-                policies.extend(is_scale_up.then(|| policy("Pods", 4)));
+                let mut policies = vec![default_policy("Percent", 100)];
+                policies.extend(is_scale_up.then(|| default_policy("Pods", 4)));
                 policies
             }),
     }
@@ -104,48 +105,55 @@ impl Bounds<'_> {
                 behavior.scale_down.as_ref()
             }
         });
-        rules(configured, is_scale_up)
+        rules_with_defaults(configured, is_scale_up)
     }
 }
 
 impl History {
-    /// Reads the history from the autoscaler's annotation. An unreadable one counts as empty.
+    /// Reads the history from the autoscaler's annotation. An unreadable annotation counts as an empty history.
     pub(super) fn of(scaler: &HorizontalPodAutoscaler) -> Self {
         let annotations = scaler.metadata.annotations.as_ref();
-        let stored = annotations.and_then(|all| serde_json::from_str(all.get(HISTORY)?).ok());
+        let stored =
+            annotations.and_then(|all| serde_json::from_str(all.get(HISTORY_ANNOTATION)?).ok());
         stored.unwrap_or_default()
     }
 
-    /// The next number of replicas, if the metrics ask for `wanted`.
-    pub(super) fn step(
+    /// Records the recommendation `wanted`, and decides the next number of replicas.
+    pub(super) fn decide(
         &mut self,
         bounds: Bounds<'_>,
         current: i32,
         wanted: i32,
         now: Timestamp,
-    ) -> Step {
+    ) -> ScalingDecision {
         self.record_recommendation(bounds, current, wanted, now);
         let is_scale_up = wanted >= current;
         let rules = bounds.rules(is_scale_up);
-        let recent = self.recent(rules.stabilization_window, now);
+        let recent_recommendations = self.recent_recommendations(rules.stabilization_window, now);
         let (stabilized, explanation) = if is_scale_up {
             let explanation = (
                 "ScaleUpStabilized",
                 "recent recommendations were lower than current one, applying the lowest recent recommendation",
             );
-            (recent.min().unwrap_or(wanted).min(wanted), explanation)
+            (
+                recent_recommendations.min().unwrap_or(wanted).min(wanted),
+                explanation,
+            )
         } else {
             let explanation = (
                 "ScaleDownStabilized",
                 "recent recommendations were higher than current one, applying the highest recent recommendation",
             );
-            (recent.max().unwrap_or(wanted).max(wanted), explanation)
+            (
+                recent_recommendations.max().unwrap_or(wanted).max(wanted),
+                explanation,
+            )
         };
         let (replicas, limit) = self.apply_limits(bounds, current, stabilized, now);
-        Step {
+        ScalingDecision {
             replicas,
             able_to_scale: if stabilized == wanted {
-                READY
+                READY_FOR_NEW_SCALE
             } else {
                 explanation
             },
@@ -168,10 +176,9 @@ impl History {
         if self.wanted.last().is_some_and(|(_, last)| *last != wanted) {
             self.wanted.push((now.as_second(), wanted));
         }
-        let longest_window = bounds
-            .rules(true)
-            .stabilization_window
-            .max(bounds.rules(false).stabilization_window);
+        let window = |is_scale_up| bounds.rules(is_scale_up).stabilization_window;
+        let (scale_up_window, scale_down_window) = (window(true), window(false));
+        let longest_window = scale_up_window.max(scale_down_window);
         let window_start = now.as_second() - longest_window.as_secs() as i64;
         // An entry is valid until the next entry starts. Drop the entries that ended before the window.
         while self
@@ -186,7 +193,7 @@ impl History {
     }
 
     /// The recommendations that were valid at any time within `window`.
-    fn recent(
+    fn recent_recommendations(
         &self,
         window: Duration,
         now: Timestamp,
@@ -204,7 +211,7 @@ impl History {
             .map(|((_, wanted), _)| *wanted)
     }
 
-    /// Notes that the workload was scaled.
+    /// Records that the workload was scaled by `delta` replicas.
     pub(super) fn record_change(&mut self, bounds: Bounds<'_>, delta: i32, now: Timestamp) {
         let rules = [true, false].map(|is_scale_up| bounds.rules(is_scale_up).policies);
         let periods = rules.iter().flatten().map(|policy| policy.period_seconds);
@@ -229,7 +236,7 @@ impl History {
             return (clamped, WITHIN_RANGE);
         }
         let rules = bounds.rules(is_scale_up);
-        let limit = self.policy_limit(&rules, current, is_scale_up, now);
+        let limit = self.limit_by_policies(&rules, current, is_scale_up, now);
         if is_scale_up {
             let limit = limit.max(current);
             let (upper_limit, explanation) = if bounds.max > limit {
@@ -261,8 +268,14 @@ impl History {
         }
     }
 
-    /// The most, or the fewest, replicas that the policies allow.
-    fn policy_limit(&self, rules: &Rules, current: i32, is_scale_up: bool, now: Timestamp) -> i32 {
+    /// The most replicas that the policies allow when scaling up, or the fewest when scaling down.
+    fn limit_by_policies(
+        &self,
+        rules: &Rules,
+        current: i32,
+        is_scale_up: bool,
+        now: Timestamp,
+    ) -> i32 {
         if rules.select_policy == "Disabled" {
             return current;
         }
@@ -272,9 +285,10 @@ impl History {
                 .changes
                 .iter()
                 .filter(|(at, delta)| *at > window_start && (*delta > 0) == is_scale_up);
-            // Any user who may write the autoscaler may also write this history, so avoid overflows.
-            let difference = changes.fold(0_i32, |sum, (_, delta)| sum.saturating_add(*delta));
-            let period_start_replicas = current.saturating_sub(difference);
+            // Any user who may write the autoscaler may also forge this history, so the arithmetic must not overflow.
+            let change_in_period =
+                changes.fold(0_i32, |sum, (_, delta)| sum.saturating_add(*delta));
+            let period_start_replicas = current.saturating_sub(change_in_period);
             let sign = if is_scale_up { 1 } else { -1 };
             if policy.type_ == "Pods" {
                 return period_start_replicas.saturating_add(policy.value.saturating_mul(sign));
@@ -316,10 +330,10 @@ mod tests {
         let mut sizes = Vec::new();
         for (at, wanted) in recommendations.iter().enumerate() {
             let now = Timestamp::from_second(1_000_000 + 15 * at as i64).unwrap();
-            let step = history.step(bounds, current, *wanted, now);
-            if step.replicas != current {
-                history.record_change(bounds, step.replicas - current, now);
-                current = step.replicas;
+            let decision = history.decide(bounds, current, *wanted, now);
+            if decision.replicas != current {
+                history.record_change(bounds, decision.replicas - current, now);
+                current = decision.replicas;
             }
             sizes.push(current);
         }
@@ -343,16 +357,16 @@ mod tests {
 
     #[test]
     fn the_behavior_field_limits_the_scaling_speed() {
-        let shrink = |rules: Value| json!({ "scaleDown": rules });
+        let scale_down = |rules: Value| json!({ "scaleDown": rules });
         let at_once = json!({"stabilizationWindowSeconds": 0});
-        assert_eq!(sizes(shrink(at_once), 16, &[1, 1]), [1, 1]);
+        assert_eq!(sizes(scale_down(at_once), 16, &[1, 1]), [1, 1]);
         let slowly = json!({"stabilizationWindowSeconds": 0, "policies": [{"type": "Pods", "value": 2, "periodSeconds": 30}]});
-        assert_eq!(sizes(shrink(slowly), 10, &[1; 5]), [8, 8, 6, 6, 4]);
+        assert_eq!(sizes(scale_down(slowly), 10, &[1; 5]), [8, 8, 6, 6, 4]);
         let never = json!({"stabilizationWindowSeconds": 0, "selectPolicy": "Disabled"});
-        assert_eq!(sizes(shrink(never), 10, &[1, 1]), [10, 10]);
-        let careful = json!({"scaleUp": {"stabilizationWindowSeconds": 30, "selectPolicy": "Min",
+        assert_eq!(sizes(scale_down(never), 10, &[1, 1]), [10, 10]);
+        let slow_scale_up = json!({"scaleUp": {"stabilizationWindowSeconds": 30, "selectPolicy": "Min",
             "policies": [{"type": "Pods", "value": 1, "periodSeconds": 15}, {"type": "Percent", "value": 100, "periodSeconds": 15}]}});
-        assert_eq!(sizes(careful, 3, &[6; 4]), [3, 3, 4, 5]);
+        assert_eq!(sizes(slow_scale_up, 3, &[6; 4]), [3, 3, 4, 5]);
     }
 
     #[test]
@@ -364,25 +378,18 @@ mod tests {
         };
         let mut history = History::default();
         let now = Timestamp::from_second(1_000_000).unwrap();
-        let step = history.step(bounds, 4, 9, now);
+        let decision = history.decide(bounds, 4, 9, now);
+        let (is_limited, (reason, _)) = decision.scaling_limited;
         assert_eq!(
-            (
-                step.replicas,
-                step.scaling_limited.0,
-                step.scaling_limited.1.0
-            ),
+            (decision.replicas, is_limited, reason),
             (6, true, "TooManyReplicas")
         );
-        let step = history.step(bounds, 6, 1, now);
-        assert_eq!(
-            (step.replicas, step.able_to_scale.0),
-            (6, "ScaleDownStabilized")
-        );
+        let decision = history.decide(bounds, 6, 1, now);
+        let (reason, _) = decision.able_to_scale;
+        assert_eq!((decision.replicas, reason), (6, "ScaleDownStabilized"));
         let later = now + Duration::from_secs(600);
-        let step = history.step(bounds, 6, 1, later);
-        assert_eq!(
-            (step.replicas, step.scaling_limited.1.0),
-            (2, "TooFewReplicas")
-        );
+        let decision = history.decide(bounds, 6, 1, later);
+        let (_, (reason, _)) = decision.scaling_limited;
+        assert_eq!((decision.replicas, reason), (2, "TooFewReplicas"));
     }
 }

@@ -17,9 +17,9 @@ pub(super) struct Sample {
 /// The target for the pods' average usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// This percentage of their requests.
+    /// A percentage of the pods' requests.
     Utilization(u64),
-    /// This amount.
+    /// An absolute amount per pod.
     Average(u64),
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Proposal {
 }
 
 impl Goal {
-    /// The pods' usage divided by the goal.
+    /// The pods' usage divided by the goal. `pods` holds `(used, requested)` for each pod.
     fn ratio(self, pods: &[(u64, u64)]) -> f64 {
         match self {
             Self::Utilization(target) => utilization(pods) as f64 / target.max(1) as f64,
@@ -42,7 +42,7 @@ impl Goal {
         }
     }
 
-    /// The usage that is assumed for a pod without measurements when scaling down: the target, or more.
+    /// The usage that is assumed for a pod without measurements when scaling down. It is at least the target.
     fn assumed_usage(self, pod: &Sample) -> u64 {
         match self {
             Self::Utilization(target) => pod.requested.saturating_mul(target.max(100)) / 100,
@@ -53,11 +53,15 @@ impl Goal {
 
 /// The pods' usage in percent of their requests. `pods` holds `(used, requested)` for each pod.
 fn utilization(pods: &[(u64, u64)]) -> u64 {
-    let (used, requested) = pods
-        .iter()
-        .fold((0_u128, 0_u128), |(a, b), (used, requested)| {
-            (a + u128::from(*used), b + u128::from(*requested))
-        });
+    let (used, requested) = pods.iter().fold(
+        (0_u128, 0_u128),
+        |(used_sum, requested_sum), (used, requested)| {
+            (
+                used_sum + u128::from(*used),
+                requested_sum + u128::from(*requested),
+            )
+        },
+    );
     u64::try_from(used * 100 / requested.max(1)).unwrap_or(u64::MAX)
 }
 
@@ -66,11 +70,11 @@ fn average(pods: &[(u64, u64)]) -> u64 {
     u64::try_from(used / pods.len().max(1) as u128).unwrap_or(u64::MAX)
 }
 
-/// The number of replicas that would reach the goal. For pods without measurements it assumes the usage that leads to
-/// the smallest change.
+/// The number of replicas that would reach the goal. For pods without measurements, this function assumes the usage
+/// that leads to the smallest change.
 ///
 /// # Errors
-/// If no serving pod has a measurement.
+/// If every pod is starting or has no measurement.
 pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Proposal, &'static str> {
     let (starting, started): (Vec<&Sample>, Vec<&Sample>) =
         pods.iter().partition(|pod| pod.is_starting);
@@ -88,9 +92,9 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
         average: average(&measured),
     };
     let unchanged = proposal(current);
-    let scales_up_with_starting = ratio > 1.0 && !starting.is_empty();
+    let counts_starting_pods = ratio > 1.0 && !starting.is_empty();
     let unmeasured = started.iter().filter(|pod| pod.used.is_none());
-    if !scales_up_with_starting && unmeasured.clone().next().is_none() {
+    if !counts_starting_pods && unmeasured.clone().next().is_none() {
         let replicas = (ratio * measured.len() as f64).ceil() as i32;
         return Ok(if is_within_tolerance(ratio) {
             unchanged
@@ -108,7 +112,7 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
     };
     let mut all_pods = measured.clone();
     all_pods.extend(unmeasured.map(with_assumed_usage));
-    if scales_up_with_starting {
+    if counts_starting_pods {
         all_pods.extend(starting.iter().map(|pod| (0, pod.requested)));
     }
     let new_ratio = goal.ratio(&all_pods);
@@ -128,8 +132,8 @@ fn is_within_tolerance(ratio: f64) -> bool {
     (1.0 - ratio).abs() <= TOLERANCE
 }
 
-/// The number of replicas that would bring a value to its target, assuming that it depends on the number of `ready`
-/// pods.
+/// The number of replicas that would bring a value to its target, assuming that the value is inversely proportional to
+/// the number of `ready` pods.
 pub(super) fn replicas_for_value(value: u64, target: u64, current: i32, ready: usize) -> i32 {
     let ratio = value as f64 / target.max(1) as f64;
     match current {
@@ -166,7 +170,7 @@ mod tests {
         requested: 100,
         is_starting: true,
     };
-    const UNKNOWN: Sample = Sample {
+    const UNMEASURED: Sample = Sample {
         used: None,
         requested: 100,
         is_starting: false,
@@ -176,7 +180,7 @@ mod tests {
     fn replicas_follow_the_available_measurements() {
         use Goal::{Average, Utilization};
         for (pods, goal, expected) in [
-            // Three pods at 60, 100 and 140 % where 50 % are wanted: twice as many.
+            // The three pods use 100 % on average and the goal is 50 %, so twice as many pods are needed.
             (vec![pod(60), pod(100), pod(140)], Utilization(50), 6),
             (vec![pod(60), pod(100), pod(140)], Average(50), 6),
             (vec![pod(52), pod(54), pod(50)], Utilization(50), 3),
@@ -184,16 +188,16 @@ mod tests {
             // A new pod counts as idle when scaling up, and is ignored when scaling down.
             (vec![pod(100), pod(100), STARTING], Utilization(50), 4),
             (vec![pod(10), pod(10), STARTING], Utilization(50), 1),
-            // One pod at 60 % and one at 0 % are below the goal on average, so nothing changes.
+            // With the starting pods counted as idle, the average is below the goal, so nothing changes.
             (vec![pod(60), STARTING, STARTING], Utilization(50), 3),
-            // A pod without measurements counts as if it used all that it requests, so that fewer are removed.
-            (vec![pod(10), pod(10), UNKNOWN], Utilization(50), 3),
+            // A pod without measurements counts as if it used all that it requests, so fewer pods are removed.
+            (vec![pod(10), pod(10), UNMEASURED], Utilization(50), 3),
             (
-                vec![pod(1), pod(1), pod(1), pod(1), UNKNOWN],
+                vec![pod(1), pod(1), pod(1), pod(1), UNMEASURED],
                 Utilization(50),
                 2,
             ),
-            (vec![pod(200), pod(200), UNKNOWN], Utilization(50), 8),
+            (vec![pod(200), pod(200), UNMEASURED], Utilization(50), 8),
         ] {
             let proposal = propose(&pods, 3, goal).unwrap();
             assert_eq!(proposal.replicas, expected, "{pods:?} {goal:?}");
@@ -228,6 +232,6 @@ mod tests {
         }
         let result = propose(&[pod(60), pod(100)], 2, Utilization(80)).unwrap();
         assert_eq!((result.utilization, result.average), (80, 80));
-        assert!(propose(&[STARTING, UNKNOWN], 2, Average(1)).is_err());
+        assert!(propose(&[STARTING, UNMEASURED], 2, Average(1)).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Runs autoscalers over the real write path, with usage that the test sets.
+//! Tests of the autoscaler. Its writes go through the real API code, and each test sets the pods' usage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use crate::control::world::World;
 use crate::resource::cache::usage::NodeUsage;
 use crate::resource::outside_metrics::{MetricQuery, Reading, Readings};
 
-fn metric(target: Value) -> Value {
+fn cpu_metrics(target: Value) -> Value {
     json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}])
 }
 
-/// A Deployment of `replicas` pods that request 100m each, and its autoscaler for 1 to 10 of them.
+/// A Deployment of `replicas` pods that request 100m of CPU each, and an autoscaler that allows 1 to 10 replicas.
 fn world(replicas: i32, metrics: &Value) -> World {
     let mut world = World::new();
     let labels = json!({"app": "web"});
@@ -37,13 +37,13 @@ fn world(replicas: i32, metrics: &Value) -> World {
         json!({"metadata": metadata("web"), "spec": spec}),
     );
     // The pods have been ready for a long time.
-    world.pass(Duration::from_secs(600));
+    world.advance_clock(Duration::from_secs(600));
     world
 }
 
 /// Sets the CPU usage of each pod, in millicores.
 fn set_cpu_usage(world: &mut World, millis: u64) {
-    let used = Used {
+    let used = ResourceUsage {
         cpu_nanos: millis * 1_000_000,
         memory_bytes: 32 << 20,
     };
@@ -90,7 +90,7 @@ fn conditions(world: &World) -> String {
 fn a_busy_workload_grows_and_an_idle_one_shrinks_later() {
     let mut world = world(
         2,
-        &metric(json!({"type": "Utilization", "averageUtilization": 50})),
+        &cpu_metrics(json!({"type": "Utilization", "averageUtilization": 50})),
     );
     set_cpu_usage(&mut world, 100);
     world.settle(&[&Autoscalers]);
@@ -104,26 +104,26 @@ fn a_busy_workload_grows_and_an_idle_one_shrinks_later() {
         json!({"averageUtilization": 100, "averageValue": "100m"})
     );
     set_cpu_usage(&mut world, 1);
-    world.pass(Duration::from_secs(60));
+    world.advance_clock(Duration::from_secs(60));
     world.settle(&[&Autoscalers]);
     assert_eq!(
         replicas(&world),
         4,
-        "the stabilization window has not passed"
+        "the size should stay the same until the stabilization window has passed"
     );
     assert!(
         conditions(&world).contains("AbleToScale=True ScaleDownStabilized"),
         "{}",
         conditions(&world)
     );
-    world.pass(Duration::from_secs(300));
+    world.advance_clock(Duration::from_secs(300));
     world.settle(&[&Autoscalers]);
     assert_eq!(replicas(&world), 1);
 }
 
 #[test]
 fn autoscaler_reports_why_it_does_nothing() {
-    let average = metric(json!({"type": "AverageValue", "averageValue": "100m"}));
+    let average = cpu_metrics(json!({"type": "AverageValue", "averageValue": "100m"}));
     let mut world = world(2, &average);
     world.settle(&[&Autoscalers]);
     assert_eq!(
@@ -158,7 +158,7 @@ fn autoscaler_reports_why_it_does_nothing() {
 fn a_starting_pod_causes_no_scale_up() {
     let mut world = world(
         2,
-        &metric(json!({"type": "Utilization", "averageUtilization": 50})),
+        &cpu_metrics(json!({"type": "Utilization", "averageUtilization": 50})),
     );
     set_cpu_usage(&mut world, 60);
     let started = json!({"status": {"startTime": world.now, "conditions": [{"type": "Ready", "status": "False"}]}});
@@ -177,26 +177,26 @@ fn metrics_of_other_servers_scale_a_workload() {
     assert_eq!(
         status(&world)["conditions"],
         Value::Null,
-        "nothing was read yet"
+        "no condition should be set before the metrics have been read"
     );
-    let set_readings = |world: &mut World, of_pods: Readings, of_queue: Readings| {
+    let set_readings = |world: &mut World, pod_readings: Readings, queue_readings: Readings| {
         let queries = metric_queries(&world.cache).into_iter();
         let answer = |query: MetricQuery| {
             let readings = if query.metric == "queue" {
-                &of_queue
+                &queue_readings
             } else {
-                &of_pods
+                &pod_readings
             };
             (query, readings.clone())
         };
         let answers: BTreeMap<_, _> = queries.map(answer).collect();
         assert_eq!(answers.len(), 2);
         world.cache.set_outside_metrics(Arc::new(answers));
-        world.pass(Duration::from_secs(15));
+        world.advance_clock(Duration::from_secs(15));
         world.settle(&[&Autoscalers]);
     };
-    let reading = |of: &str, millis: u64| Reading {
-        object_name: of.to_owned(),
+    let reading = |object_name: &str, millis: u64| Reading {
+        object_name: object_name.to_owned(),
         millis,
     };
     let missing = "no custom metrics API (custom.metrics.k8s.io) registered";
@@ -227,7 +227,7 @@ fn metrics_of_other_servers_scale_a_workload() {
 }
 
 #[test]
-fn the_last_possible_time_in_a_pod_status_causes_no_panic() {
+fn the_maximum_timestamp_in_a_pod_status_causes_no_panic() {
     let time = "9999-12-30T21:59:59Z";
     let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": time});
     let pod = json!({"status": {"startTime": time, "conditions": [ready]}});
@@ -257,7 +257,7 @@ fn metrics_beyond_the_limit_of_a_namespace_are_not_read() {
 #[test]
 fn an_autoscaler_has_at_most_64_metrics() {
     use crate::resource::validate::{Causes, autoscaler::autoscaler};
-    let cpu = metric(json!({"type": "Utilization", "averageUtilization": 50}));
+    let cpu = cpu_metrics(json!({"type": "Utilization", "averageUtilization": 50}));
     let mut causes = Causes::default();
     let metrics = vec![cpu[0].clone(); 65];
     autoscaler(&json!({"spec": {"metrics": metrics}}), &mut causes);

@@ -1,4 +1,5 @@
-//! When Jobs are started, and which ones stay. Tests of Kubernetes' conformance suite have their id in the name.
+//! Tests when Jobs are started, and which Jobs are kept. A test that stands for a Kubernetes conformance test has that
+//! test's id as its name.
 
 use super::*;
 use crate::control::world::{World, key};
@@ -19,7 +20,7 @@ fn world(spec: Value) -> World {
 
 fn pass_minutes(world: &mut World, count: u64) {
     for _ in 0..count {
-        world.pass(Duration::from_secs(60));
+        world.advance_clock(Duration::from_secs(60));
         world.settle(&[&CronJobs]);
     }
 }
@@ -35,7 +36,7 @@ fn finish_job(world: &mut World, job: &str, kind: &str) {
 }
 
 #[test]
-fn starts_a_job_at_each_due_time_and_remembers_it() {
+fn a_job_starts_when_it_is_due_and_the_status_records_it() {
     let mut world = world(json!({"schedule": "*/5 * * * *", "timeZone": "Asia/Tokyo"}));
     let outcome = CronJobs.reconcile(&world.cache, &key("c"), world.now, &mut world.entropy);
     assert_eq!(
@@ -69,17 +70,17 @@ fn starts_a_job_at_each_due_time_and_remembers_it() {
 
 #[test]
 fn after_a_long_outage_only_the_last_missed_job_starts() {
-    let mut missed = world(json!({}));
-    missed.pass(Duration::from_secs(3_600));
-    missed.settle(&[&CronJobs]);
-    assert_eq!(missed.names::<Job>().len(), 1);
-    let mut late = world(json!({"schedule": "0 * * * *", "startingDeadlineSeconds": 60}));
-    late.pass(Duration::from_secs(3_600 + 90));
-    late.settle(&[&CronJobs]);
+    let mut after_outage = world(json!({}));
+    after_outage.advance_clock(Duration::from_secs(3_600));
+    after_outage.settle(&[&CronJobs]);
+    assert_eq!(after_outage.names::<Job>().len(), 1);
+    let mut past_deadline = world(json!({"schedule": "0 * * * *", "startingDeadlineSeconds": 60}));
+    past_deadline.advance_clock(Duration::from_secs(3_600 + 90));
+    past_deadline.settle(&[&CronJobs]);
     assert_eq!(
-        late.names::<Job>(),
+        past_deadline.names::<Job>(),
         [""; 0],
-        "the starting deadline has passed"
+        "no Job should start after the starting deadline"
     );
     let mut huge_deadline = world(json!({"startingDeadlineSeconds": i64::MAX}));
     pass_minutes(&mut huge_deadline, 1);
@@ -100,6 +101,7 @@ fn keeps_the_newest_finished_jobs() {
     assert_eq!(world.names::<Job>(), kept);
 }
 
+/// A suspended CronJob starts no Job.
 #[test]
 fn cronjob_suspend() {
     let mut world = world(json!({"suspend": true}));
@@ -107,6 +109,7 @@ fn cronjob_suspend() {
     assert_eq!(world.names::<Job>(), [""; 0]);
 }
 
+/// With the policy `Allow`, several Jobs run at the same time.
 #[test]
 fn cronjob_allow() {
     let mut world = world(json!({"concurrencyPolicy": "Allow"}));
@@ -114,6 +117,7 @@ fn cronjob_allow() {
     assert_eq!(world.names::<Job>().len(), 2);
 }
 
+/// With the policy `Forbid`, the next Job starts only after the running Job has finished.
 #[test]
 fn cronjob_forbid() {
     let mut world = world(json!({"concurrencyPolicy": "Forbid"}));
@@ -122,9 +126,14 @@ fn cronjob_forbid() {
     assert_eq!(names.len(), 1);
     finish_job(&mut world, &names[0], "Complete");
     world.settle(&[&CronJobs]);
-    assert_eq!(world.names::<Job>().len(), 2, "the missed Job starts now");
+    assert_eq!(
+        world.names::<Job>().len(),
+        2,
+        "the missed Job should start now"
+    );
 }
 
+/// With the policy `Replace`, the next Job replaces the running Job.
 #[test]
 fn cronjob_replace() {
     let mut world = world(json!({"concurrencyPolicy": "Replace"}));

@@ -1,5 +1,5 @@
-//! [`DaemonSets`] keeps one pod on each node that the template allows. When the template changes, the controller
-//! replaces the pods step by step.
+//! [`DaemonSets`] keeps one pod on each node on which the pod template may run. When the template changes, the
+//! controller replaces the pods step by step.
 //!
 //! As in Kubernetes, each pod has a node affinity for exactly one node, and the scheduler binds the pod. A termination
 //! notice announces that a machine will be shut down. A node with such a notice keeps its pod but gets no new pod.
@@ -22,9 +22,9 @@ use serde_json::{Value, json};
 use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
-use super::replicas::available_in;
+use super::replicas::time_until_available;
 use super::{Adopters, Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::eviction;
+use crate::resource::cache::nodes::termination_notice_of;
 use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
 use crate::resource::cache::storage::selects;
 use crate::resource::cache::taints::{taints, tolerates};
@@ -42,7 +42,8 @@ const WORKLOAD: Workload = Workload {
     api_version: "apps/v1",
     kind: "DaemonSet",
 };
-/// The pause before a failed pod is replaced. Without it, a node that rejects every pod would cause an endless loop.
+/// The pause before a failed pod is replaced. Without the pause, a node that rejects every pod would cause an endless
+/// loop.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 /// The keys and effects of the taints that every DaemonSet pod tolerates, as in Kubernetes.
 const TOLERATED_TAINTS: [(&str, &str); 6] = [
@@ -104,7 +105,7 @@ impl Controller for DaemonSets {
         let owner = ControllerRefManager::of(WRITER, key, &**set)?;
         let pods = owner.claim::<Pod>(cache, |_| true, &mut outcome);
         if !outcome.writes.is_empty() || set.metadata.deletion_timestamp.is_some() {
-            // Adopting and releasing pods comes first: a second write to the same version would conflict.
+            // Wait until adoptions and releases are stored: a second write to the same version of a pod would conflict.
             return Ok(outcome);
         }
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
@@ -127,7 +128,9 @@ impl Controller for DaemonSets {
             .nodes
             .values()
             .flat_map(|node_pods| &node_pods.pods);
-        let in_use: BTreeSet<&str> = pods.map(|(_, pod)| history::label(&pod.metadata)).collect();
+        let in_use: BTreeSet<&str> = pods
+            .map(|(_, pod)| history::revision_label(&pod.metadata))
+            .collect();
         history.clean_up(WORKLOAD, spec.revision_history_limit, &in_use, &mut outcome);
         Ok(outcome)
     }
@@ -148,9 +151,9 @@ struct NodePods<'a> {
     may_stay: bool,
     /// The machine has a termination notice, so a new pod would have to end at once.
     has_termination_notice: bool,
-    /// The pods that are not being deleted, oldest first.
+    /// The pods that are not being deleted. Bound pods come first, and then older pods before newer ones.
     pods: Vec<OwnedPod<'a>>,
-    /// Whether another pod of the set is still ending here.
+    /// A pod of the DaemonSet is still terminating on this node.
     has_terminating_pod: bool,
 }
 
@@ -204,12 +207,12 @@ impl<'a> DaemonPods<'a> {
             ..Pod::default()
         };
         let node_entry = |(key, node): (&'a ObjectKey, &'a Arc<Node>)| {
-            (key.name.as_str(), should_run(&template_pod, node))
+            (key.name.as_str(), check_node(&template_pod, node))
         };
         let mut nodes: BTreeMap<&str, NodePods<'a>> =
             cache.list::<Node>().map(node_entry).collect();
         for (key, pod) in pods {
-            // A pod whose node is gone is deleted by `pod_cleanup.rs`, or is never scheduled.
+            // A pod whose node no longer exists gets a default entry. `may_stay` is false there, so the pod is deleted.
             let node_pods = nodes
                 .entry(target_node(pod).unwrap_or_default())
                 .or_default();
@@ -233,21 +236,21 @@ impl<'a> DaemonPods<'a> {
             key,
             set,
             spec,
-            hash: history::label(&history.current().metadata).to_owned(),
+            hash: history::revision_label(&history.latest().metadata).to_owned(),
             nodes,
             now,
         }
     }
 
     fn is_updated(&self, pod: &Pod) -> bool {
-        history::label(&pod.metadata) == self.hash
+        history::revision_label(&pod.metadata) == self.hash
     }
 
     /// Whether the pod is available. If the pod only has to wait for `minReadySeconds`, requeues for that time.
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
         let seconds = self.spec.min_ready_seconds.unwrap_or_default();
         let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
-        match available_in(pod, min_ready, self.now) {
+        match time_until_available(pod, min_ready, self.now) {
             Some(Duration::ZERO) => true,
             Some(remaining) => {
                 outcome.requeue_within(remaining);
@@ -257,16 +260,20 @@ impl<'a> DaemonPods<'a> {
         }
     }
 
-    /// Creates the missing pods, and deletes those that are too many, misplaced or have failed.
+    /// Creates missing pods. Deletes surplus pods, pods on the wrong node, and pods that have ended.
     fn sync_pods(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let has_surge = self.bounds().0 > 0;
+        let (max_surge, _) = self.max_surge_and_unavailable();
+        let has_surge = max_surge > 0;
         for (node, node_pods) in &self.nodes {
             let (ended, alive): (Vec<_>, Vec<_>) = node_pods
                 .pods
                 .iter()
                 .copied()
                 .partition(|(_, pod)| is_terminated(pod));
-            let backoff = ended.iter().map(|(_, pod)| self.backoff_left(pod)).max();
+            let backoff = ended
+                .iter()
+                .map(|(_, pod)| self.remaining_backoff(pod))
+                .max();
             if let Some(backoff) = backoff.filter(|backoff| !backoff.is_zero()) {
                 outcome.requeue_within(backoff);
                 continue;
@@ -302,14 +309,14 @@ impl<'a> DaemonPods<'a> {
     }
 
     /// How much longer an ended pod is kept. The delay prevents a fast loop of failures and replacements.
-    fn backoff_left(&self, pod: &Pod) -> Duration {
+    fn remaining_backoff(&self, pod: &Pod) -> Duration {
         let created = pod.metadata.creation_timestamp.as_ref();
         let age = created.map(|time| self.now.duration_since(time.0));
         let age = age.and_then(|age| Duration::try_from(age).ok());
         FAILURE_BACKOFF.saturating_sub(age.unwrap_or_default())
     }
 
-    /// A pod that only this node can run.
+    /// Builds a pod that the scheduler can bind only to this node.
     fn new_pod(&self, node: &str, control: &mut PodControl<'_>) -> Value {
         let mut pod = control.pod_with_generated_name(self.cache, Some(&self.spec.template));
         ensure_object(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.hash);
@@ -318,7 +325,7 @@ impl<'a> DaemonPods<'a> {
         let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
         let terms = json!([{ "matchFields": [field] }]);
         let affinity = ensure_object(ensure_object(&mut pod["spec"], "affinity"), "nodeAffinity");
-        // This replaces the template's own terms, which `should_run` has checked for this node.
+        // This replaces the template's own terms, which `check_node` has checked for this node.
         affinity["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!({ "nodeSelectorTerms": terms });
         pod
@@ -363,22 +370,23 @@ fn selects_node(spec: &PodSpec, node: &Node) -> bool {
         && required.is_none_or(|selector| selects(selector, node))
 }
 
-/// Whether a node shall get the pod, and whether it may keep it (`NodeShouldRunDaemonPod`).
-fn should_run<'a>(template_pod: &Pod, node: &Node) -> NodePods<'a> {
+/// Decides whether a node should get the pod, and whether an existing pod may stay (Kubernetes'
+/// `NodeShouldRunDaemonPod`). The result lists no pods yet.
+fn check_node<'a>(template_pod: &Pod, node: &Node) -> NodePods<'a> {
     let spec = template_pod.spec.as_ref();
     let pinned_node = spec.and_then(|spec| spec.node_name.as_deref());
     let matches_name = pinned_node.is_none_or(|name| Some(name) == node.metadata.name.as_deref());
     let fits = matches_name && spec.is_none_or(|spec| selects_node(spec, node));
-    let has_untolerated = |effects: &[&str]| {
+    let has_untolerated_taint = |effects: &[&str]| {
         let mut taints = taints(node).iter();
         taints.any(|taint| {
             effects.contains(&taint.effect.as_str()) && !tolerates(template_pod, taint)
         })
     };
     NodePods {
-        should_run: fits && !has_untolerated(&["NoSchedule", "NoExecute"]),
-        has_termination_notice: eviction(node).is_some(),
-        may_stay: fits && !has_untolerated(&["NoExecute"]),
+        should_run: fits && !has_untolerated_taint(&["NoSchedule", "NoExecute"]),
+        has_termination_notice: termination_notice_of(node).is_some(),
+        may_stay: fits && !has_untolerated_taint(&["NoExecute"]),
         ..NodePods::default()
     }
 }

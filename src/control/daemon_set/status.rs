@@ -12,11 +12,11 @@ use crate::resource::cache::pods::is_ready;
 impl DaemonPods<'_> {
     /// Writes the status if it changed.
     pub(super) fn update_status(&self, outcome: &mut Outcome) {
-        let before = self.set.status.clone().unwrap_or_default();
+        let old_status = self.set.status.clone().unwrap_or_default();
         let mut status = DaemonSetStatus {
             observed_generation: self.set.metadata.generation,
-            collision_count: before.collision_count,
-            conditions: before.conditions.clone(),
+            collision_count: old_status.collision_count,
+            conditions: old_status.conditions.clone(),
             ..DaemonSetStatus::default()
         };
         let (mut available, mut updated) = (0, 0);

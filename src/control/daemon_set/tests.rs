@@ -1,4 +1,5 @@
-//! Where daemons run, and how they are updated. Tests of Kubernetes' conformance suite have their id in the name.
+//! Tests on which nodes a DaemonSet's pods run, and how they are updated. A test that stands for a Kubernetes
+//! conformance test has that test's id as its name.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ fn add_node(world: &mut World, name: &str) {
     );
 }
 
-/// The image and the name of the pod on each node.
+/// The active pod of each node, by node name, as `(image, pod name)`.
 fn pods(world: &World) -> BTreeMap<String, (String, String)> {
     let pods = world.pods().into_iter().filter(|(_, pod)| is_active(pod));
     pods.map(|(key, pod)| {
@@ -47,7 +48,7 @@ fn pods(world: &World) -> BTreeMap<String, (String, String)> {
 }
 
 /// Binds each pod to the node for which it was made, and makes it ready.
-fn run_all(world: &mut World) {
+fn run_all_pods(world: &mut World) {
     for (node, (_, name)) in pods(world) {
         world.run_pod(&name, &node);
     }
@@ -57,8 +58,8 @@ fn run_all(world: &mut World) {
 fn finish_rollout(world: &mut World) {
     for _ in 0..20 {
         world.settle(&[&DaemonSets]);
-        world.end_pods();
-        run_all(world);
+        world.remove_terminating_pods();
+        run_all_pods(world);
     }
     world.settle(&[&DaemonSets]);
 }
@@ -75,6 +76,7 @@ fn images(world: &World) -> Vec<String> {
     pods(world).into_values().map(|(image, _)| image).collect()
 }
 
+/// Each node gets one pod, and a removed pod is replaced.
 #[test]
 fn daemonset_basic() {
     let mut world = world(2, json!({}));
@@ -87,10 +89,18 @@ fn daemonset_basic() {
     let (_, name) = pods(&world)["n1"].clone();
     world.remove(&format!("pods/default/{name}"));
     world.settle(&[&DaemonSets]);
-    assert_ne!(pods(&world)["n1"].1, name, "a new pod replaces it");
+    assert_ne!(
+        pods(&world)["n1"].1,
+        name,
+        "a new pod should replace the removed pod"
+    );
     add_node(&mut world, "n3");
     world.settle(&[&DaemonSets]);
-    assert_eq!(pods(&world).len(), 3, "a new node gets its pod at once");
+    assert_eq!(
+        pods(&world).len(),
+        3,
+        "a new node should get its pod at once"
+    );
 }
 
 #[test]
@@ -108,7 +118,7 @@ fn daemon_pods_tolerate_only_the_standard_taints() {
     assert_eq!(
         pods(&world).into_keys().collect::<Vec<_>>(),
         ["n1", "n3"],
-        "NoSchedule does not evict the pod on n3"
+        "NoSchedule should not evict the pod on n3"
     );
     let (_, name) = pods(&world)["n3"].clone();
     world.remove(&format!("pods/default/{name}"));
@@ -133,7 +143,7 @@ fn a_node_with_a_termination_notice_gets_no_new_pod() {
     assert_eq!(
         pods(&world).len(),
         1,
-        "the old pod serves until it is evicted"
+        "the existing pod should stay until it is evicted"
     );
     let (_, name) = pods(&world)["n1"].clone();
     world.remove(&format!("pods/default/{name}"));
@@ -141,6 +151,7 @@ fn a_node_with_a_termination_notice_gets_no_new_pod() {
     assert_eq!(pods(&world).len(), 0);
 }
 
+/// The pods follow changes of the nodes' labels and of the template's `nodeSelector`.
 #[test]
 fn daemonset_node_selector() {
     let spec = json!({"template": {"spec": {"nodeSelector": {"color": "blue"}}}});
@@ -164,6 +175,7 @@ fn daemonset_node_selector() {
     assert_eq!(pods(&world).into_keys().collect::<Vec<_>>(), ["n1"]);
 }
 
+/// A failed pod is replaced after a back-off.
 #[test]
 fn daemonset_replaces_failed() {
     let mut world = world(1, json!({}));
@@ -177,14 +189,15 @@ fn daemonset_replaces_failed() {
     assert_eq!(
         outcome.unwrap().requeue_after,
         Some(FAILURE_BACKOFF),
-        "the failed pod is replaced after a back-off"
+        "the failed pod should be replaced only after a back-off"
     );
-    world.pass(FAILURE_BACKOFF);
+    world.advance_clock(FAILURE_BACKOFF);
     finish_rollout(&mut world);
     assert_ne!(pods(&world)["n1"].1, name);
     assert_eq!(world.names::<Pod>().len(), 1);
 }
 
+/// A new template replaces all pods, one node at a time.
 #[test]
 fn daemonset_rolling_update() {
     let mut world = world(3, json!({}));
@@ -192,16 +205,20 @@ fn daemonset_rolling_update() {
     let old = pods(&world);
     set_image(&mut world, "d:2");
     world.settle(&[&DaemonSets]);
-    assert_eq!(pods(&world).len(), 2, "one node at a time");
+    assert_eq!(
+        pods(&world).len(),
+        2,
+        "only one node at a time should be without a pod"
+    );
     finish_rollout(&mut world);
     assert_eq!(images(&world), ["d:2"; 3]);
     let newest = world
         .cache
         .list::<ControllerRevision>()
         .max_by_key(|(_, r)| r.revision);
-    let hash = history::label(&newest.unwrap().1.metadata);
+    let hash = history::revision_label(&newest.unwrap().1.metadata);
     for (key, pod) in world.pods() {
-        assert_eq!(history::label(&pod.metadata), hash);
+        assert_eq!(history::revision_label(&pod.metadata), hash);
         assert!(old.values().all(|(_, name)| *name != key.name));
     }
 }
@@ -228,7 +245,7 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
                 .count()
                 <= 4
         );
-        world.end_pods();
+        world.remove_terminating_pods();
         for (key, pod) in world.pods() {
             world.run_pod(&key.name, target_node(&pod).unwrap());
         }
@@ -236,6 +253,7 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
     assert_eq!(images(&world), ["d:2"; 3]);
 }
 
+/// Rolling back an unfinished update does not restart the pods that the update has not reached.
 #[test]
 fn daemonset_rollback() {
     let mut world = world(3, json!({}));
@@ -243,9 +261,9 @@ fn daemonset_rollback() {
     let old = pods(&world);
     set_image(&mut world, "bad");
     world.settle(&[&DaemonSets]);
-    world.end_pods();
+    world.remove_terminating_pods();
     world.settle(&[&DaemonSets]);
-    // The new pod never gets ready, so the others stay.
+    // The pod with the bad image never becomes ready, so the pods on the other nodes are not replaced.
     set_image(&mut world, "d:1");
     finish_rollout(&mut world);
     let new = pods(&world);
@@ -254,6 +272,7 @@ fn daemonset_rollback() {
     assert_eq!(kept.count(), 2, "pods that never changed are not restarted");
 }
 
+/// Each template has one ControllerRevision. Old revisions are deleted, and a kept revision can be restored.
 #[test]
 fn controllerrevision_lifecycle() {
     let mut world = world(1, json!({"revisionHistoryLimit": 1}));
@@ -273,15 +292,19 @@ fn controllerrevision_lifecycle() {
     assert_eq!(
         revisions(&world),
         [2, 3],
-        "the old template is the newest again"
+        "the restored template should get the newest revision number"
     );
     set_image(&mut world, "d:3");
     finish_rollout(&mut world);
-    assert_eq!(revisions(&world), [3, 4], "the oldest revision is deleted");
+    assert_eq!(
+        revisions(&world),
+        [3, 4],
+        "the oldest revision should be deleted"
+    );
     // This is the patch that `kubectl rollout undo` sends.
     let all = world.cache.list::<ControllerRevision>();
-    let (_, before) = all.min_by_key(|(_, revision)| revision.revision).unwrap();
-    let patch = before.data.clone().unwrap().0;
+    let (_, previous_revision) = all.min_by_key(|(_, revision)| revision.revision).unwrap();
+    let patch = previous_revision.data.clone().unwrap().0;
     let resource = ResourceName::of::<DaemonSet>();
     let verb = Verb::Patch(PatchType::StrategicMerge, patch);
     world.submit(&WRITER.request(resource, "default", Some("d"), verb));

@@ -8,7 +8,7 @@ use crate::resource::Deletion;
 
 impl DaemonPods<'_> {
     /// `maxSurge` and `maxUnavailable` as numbers of nodes. They are never both 0.
-    pub(super) fn bounds(&self) -> (usize, usize) {
+    pub(super) fn max_surge_and_unavailable(&self) -> (usize, usize) {
         let strategy = self.spec.update_strategy.as_ref();
         let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
         let nodes = self
@@ -18,28 +18,30 @@ impl DaemonPods<'_> {
             .count() as i32;
         let surge = rolling.and_then(|r| r.max_surge.as_ref());
         let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
-        let surge = surge.map_or(0, |surge| resolve_int_or_percent(surge, nodes, true));
+        let round_up = true;
+        let surge = surge.map_or(0, |surge| resolve_int_or_percent(surge, nodes, round_up));
         let unavailable = unavailable.map_or(1, |unavailable| {
-            resolve_int_or_percent(unavailable, nodes, true)
+            resolve_int_or_percent(unavailable, nodes, round_up)
         });
         let min_unavailable = i32::from(surge == 0);
         (surge as usize, unavailable.max(min_unavailable) as usize)
     }
 
-    /// One step of the update, if pods of an old template are left.
+    /// Performs one step of the rolling update, if pods with an old template still exist.
     pub(super) fn rolling_update(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let strategy = self.spec.update_strategy.as_ref();
         if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete") {
             return;
         }
-        let (surge, unavailable) = self.bounds();
+        let (surge, unavailable) = self.max_surge_and_unavailable();
         if surge > 0 {
             self.roll_with_surge(surge, control, outcome);
         } else {
-            self.roll_in_place(unavailable, control, outcome);
+            self.roll_without_surge(unavailable, control, outcome);
         }
     }
 
+    /// A node's pod with the current template, and its pod with an old template.
     fn new_and_old_pod<'p>(
         &self,
         node_pods: &NodePods<'p>,
@@ -52,7 +54,7 @@ impl DaemonPods<'_> {
     }
 
     /// Deletes old pods, starting with the unavailable ones. `sync_pods` creates the new pods.
-    fn roll_in_place(
+    fn roll_without_surge(
         &self,
         max_unavailable: usize,
         control: &mut PodControl<'_>,
@@ -78,14 +80,14 @@ impl DaemonPods<'_> {
         }
     }
 
-    /// Creates new pods beside the old ones, and deletes an old one when the new one is available.
+    /// Creates new pods beside the old ones, and deletes an old pod when its replacement is available.
     fn roll_with_surge(
         &self,
         max_surge: usize,
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
     ) {
-        let (mut surging, mut waiting) = (0, Vec::new());
+        let (mut surge_pods, mut nodes_to_update) = (0, Vec::new());
         for (node, node_pods) in self
             .nodes
             .iter()
@@ -96,23 +98,23 @@ impl DaemonPods<'_> {
                     if self.is_available(new, outcome) {
                         control.delete(key, old, Deletion::default(), outcome);
                     } else {
-                        surging += 1;
+                        surge_pods += 1;
                     }
                 }
                 (None, Some((_, old))) => {
                     let is_available = self.is_available(old, outcome);
-                    waiting.push((is_available, *node));
+                    nodes_to_update.push((is_available, *node));
                 }
                 _ => {}
             }
         }
-        // A node whose old pod is unavailable gets its new pod at once.
-        waiting.sort_unstable();
-        for (is_available, node) in waiting {
-            if is_available && surging >= max_surge || control.is_full() {
+        // Nodes whose old pod is unavailable sort first. They get their new pod at once, regardless of `max_surge`.
+        nodes_to_update.sort_unstable();
+        for (is_available, node) in nodes_to_update {
+            if is_available && surge_pods >= max_surge || control.is_full() {
                 return;
             }
-            surging += usize::from(is_available);
+            surge_pods += usize::from(is_available);
             let pod = self.new_pod(node, control);
             control.create(pod, outcome);
         }

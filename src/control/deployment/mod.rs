@@ -1,6 +1,6 @@
-//! [`Deployments`] rolls a pod template out over ReplicaSets, one step per reconciliation.
+//! [`Deployments`] rolls out a pod template by resizing ReplicaSets, one step per reconciliation.
 //!
-//! Arithmetic, annotations and messages are those of Kubernetes' deployment controller. Only the ReplicaSets'
+//! The arithmetic, annotations and messages are the same as in Kubernetes' deployment controller. Only the ReplicaSet
 //! controller creates and deletes pods.
 
 mod revision;
@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rand::RngCore;
 
-use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, ManagedObjects, adopters, is_orphan, managers};
 use super::replicas::resolve_int_or_percent;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::templates::HASH_LABEL;
@@ -80,7 +80,8 @@ impl Controller for Deployments {
         let owner = ControllerRefManager::of(WRITER, key, &**deployment)?;
         let sets = owner.claim::<ReplicaSet>(cache, |_| true, &mut outcome);
         if !outcome.writes.is_empty() {
-            // Adopting and releasing ReplicaSets comes first: a second write to the same version would conflict.
+            // Wait until adoptions and releases are stored: a second write to the same version of a ReplicaSet would
+            // conflict.
             return Ok(outcome);
         }
         if owner.selects_by(HASH_LABEL) {
@@ -92,7 +93,7 @@ impl Controller for Deployments {
             now,
             entropy,
             outcome,
-            created: None,
+            created_set_name: None,
         };
         if deployment.metadata.deletion_timestamp.is_none() {
             rollout.advance(cache, &mut step);
@@ -126,8 +127,8 @@ struct Step<'a> {
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
     outcome: Outcome,
-    /// The ReplicaSet that this step creates.
-    created: Option<String>,
+    /// The name of the ReplicaSet that this step creates.
+    created_set_name: Option<String>,
 }
 
 /// A Deployment with its ReplicaSets. `new` has the current template. `old` holds the others, oldest first.
@@ -135,14 +136,14 @@ struct Rollout<'a> {
     key: &'a ObjectKey,
     deployment: &'a Deployment,
     spec: &'a DeploymentSpec,
-    /// Pods wanted.
+    /// The desired number of pods (`spec.replicas`).
     replicas: i32,
     /// The maximum number of pods above `replicas` during a roll-out.
     max_surge: i32,
     /// How far the number of available pods may fall below `replicas` during a roll-out.
     max_unavailable: i32,
     new: Option<(&'a ObjectKey, &'a Arc<ReplicaSet>)>,
-    old: Claimed<'a, ReplicaSet>,
+    old: ManagedObjects<'a, ReplicaSet>,
 }
 
 impl<'a> Rollout<'a> {
@@ -151,7 +152,7 @@ impl<'a> Rollout<'a> {
         key: &'a ObjectKey,
         deployment: &'a Deployment,
         spec: &'a DeploymentSpec,
-        mut sets: Claimed<'a, ReplicaSet>,
+        mut sets: ManagedObjects<'a, ReplicaSet>,
     ) -> Self {
         sets.sort_by_key(|(key, set)| (set.metadata.creation_timestamp.clone(), *key));
         let new = sets
@@ -159,7 +160,7 @@ impl<'a> Rollout<'a> {
             .position(|(_, set)| revision::has_template(cache, set, deployment))
             .map(|index| sets.remove(index));
         let replicas = spec.replicas.unwrap_or(1).max(0);
-        let (max_surge, max_unavailable) = bounds(spec, replicas);
+        let (max_surge, max_unavailable) = max_surge_and_unavailable(spec, replicas);
         Self {
             key,
             deployment,
@@ -177,23 +178,24 @@ impl<'a> Rollout<'a> {
         self.old.iter().copied().chain(self.new)
     }
 
-    /// One step towards the spec.
+    /// Performs one step that brings the ReplicaSets closer to the Deployment's spec.
     fn advance(&self, cache: &Cache, step: &mut Step<'_>) {
         if self.sync_revision(step) {
-            // Changing a ReplicaSet's size waits until the cache shows this write, or the two writes would conflict.
+            // Do not resize the ReplicaSet until the cache shows this write. Otherwise the two writes would conflict.
             return;
         }
         if self.spec.paused == Some(true) || self.is_scaling() {
             self.scale_proportionally(step);
-            return self.clean_up(false, step);
+            let is_rolling_out = false;
+            return self.delete_old_sets(is_rolling_out, step);
         }
         let has_changed = if is_recreate(self.spec) {
             self.recreate(cache, step)
         } else {
-            self.roll(cache, step)
+            self.rolling_update(cache, step)
         };
         if !has_changed {
-            self.clean_up(!self.is_complete(), step);
+            self.delete_old_sets(!self.is_complete(), step);
         }
     }
 
@@ -216,8 +218,8 @@ impl<'a> Rollout<'a> {
 }
 
 /// `maxSurge` (percentages rounded up) and `maxUnavailable` (rounded down), as numbers of pods. They are never both 0,
-/// because then no pod could be replaced (`ResolveFenceposts`).
-fn bounds(spec: &DeploymentSpec, replicas: i32) -> (i32, i32) {
+/// because then no pod could be replaced (Kubernetes' `ResolveFenceposts`).
+fn max_surge_and_unavailable(spec: &DeploymentSpec, replicas: i32) -> (i32, i32) {
     if is_recreate(spec) {
         return (0, 0);
     }
@@ -227,10 +229,11 @@ fn bounds(spec: &DeploymentSpec, replicas: i32) -> (i32, i32) {
         .and_then(|s| s.rolling_update.as_ref());
     let surge = rolling.and_then(|r| r.max_surge.as_ref());
     let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
-    // Kubernetes' default.
-    let quarter = IntOrString::String("25%".into());
-    let surge = resolve_int_or_percent(surge.unwrap_or(&quarter), replicas, true);
-    let unavailable = resolve_int_or_percent(unavailable.unwrap_or(&quarter), replicas, false);
+    // Kubernetes' default for both values.
+    let default_value = IntOrString::String("25%".into());
+    let surge = resolve_int_or_percent(surge.unwrap_or(&default_value), replicas, true);
+    let unavailable =
+        resolve_int_or_percent(unavailable.unwrap_or(&default_value), replicas, false);
     if surge == 0 && unavailable == 0 {
         return (0, 1.min(replicas));
     }
@@ -238,7 +241,7 @@ fn bounds(spec: &DeploymentSpec, replicas: i32) -> (i32, i32) {
 }
 
 /// The sum of pod counts, capped at `i32::MAX`. A spec may ask for `i32::MAX` pods, even if no cluster can run them.
-fn total(counts: impl Iterator<Item = i32>) -> i32 {
+fn saturating_sum(counts: impl Iterator<Item = i32>) -> i32 {
     counts.fold(0, i32::saturating_add)
 }
 
@@ -247,7 +250,7 @@ fn spec_replicas(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
 }
 
-/// The number of pods that a ReplicaSet has, by its last status.
+/// The number of pods that a ReplicaSet has, according to its status.
 fn status_replicas(set: &ReplicaSet) -> i32 {
     set.status.as_ref().map_or(0, |s| s.replicas)
 }

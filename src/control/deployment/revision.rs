@@ -1,5 +1,5 @@
-//! Finds the ReplicaSet of a template, by the template's hash, and keeps the revisions and their history in
-//! annotations.
+//! Finds or creates the ReplicaSet for a Deployment's template, and stores each ReplicaSet's revision number and
+//! earlier revision numbers in annotations.
 //!
 //! A roll-back needs no code here. kubectl restores the old template, and the ReplicaSet with that template counts as
 //! the new ReplicaSet again.
@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::{API_VERSION, KIND, Rollout, Step, WRITER, spec_replicas};
-use crate::control::patches::{at_this_version, controller_reference};
+use crate::control::patches::{controller_reference, version_precondition};
 use crate::resource::cache::templates::{HASH_LABEL, are_equivalent};
 use crate::resource::request::names::{self, ALPHABET};
 use crate::resource::{Cache, ObjectKey, ResourceName};
@@ -21,12 +21,12 @@ pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub(super) const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
 pub(super) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
-/// Longest list of earlier revisions in a ReplicaSet's annotation (Kubernetes' `maxRevHistoryLengthInChars`). Without a
-/// limit, a Deployment that is rolled back and forth every minute would fill the object within a month, and could not
-/// be rolled any more.
+/// The maximum length of the list of earlier revisions in a ReplicaSet's annotation (Kubernetes'
+/// `maxRevHistoryLengthInChars`). Without a limit, a Deployment that is rolled back and forth every minute would reach
+/// the size limit of an object within a month, and could then no longer be updated.
 const HISTORY_BYTES_MAX: usize = 2_000;
 /// Annotations of a Deployment that its ReplicaSets do not get.
-const NOT_COPIED: [&str; 5] = [
+const ANNOTATIONS_NOT_COPIED: [&str; 5] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISION_HISTORY,
@@ -60,7 +60,8 @@ fn canonical_template(template: &PodTemplateSpec) -> Value {
     value
 }
 
-/// The 32-bit FNV-1a hash of the template and the collision count. It is encoded with characters that cannot form words.
+/// The 32-bit FNV-1a hash of the template and the collision count. As in Kubernetes, it is encoded without vowels, so
+/// that it cannot spell offensive words.
 pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
     const OFFSET: u32 = 0x811c_9dc5;
     const PRIME: u32 = 0x0100_0193;
@@ -69,10 +70,10 @@ pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
         (hash ^ u32::from(byte)).wrapping_mul(PRIME)
     });
     let digits = hash.to_string();
-    let safe = digits
+    let encoded = digits
         .bytes()
         .map(|digit| ALPHABET[usize::from(digit) % ALPHABET.len()]);
-    safe.map(char::from).collect()
+    encoded.map(char::from).collect()
 }
 
 /// A ReplicaSet's revision, 0 if it has none.
@@ -82,7 +83,8 @@ pub(super) fn revision(set: &ReplicaSet) -> i64 {
     text.and_then(|t| t.parse().ok()).unwrap_or_default()
 }
 
-/// Adds a revision to the list of earlier ones, and drops the oldest that do not fit into [`HISTORY_BYTES_MAX`].
+/// Adds a revision to the comma-separated list of earlier revisions, and drops the oldest entries that do not fit into
+/// [`HISTORY_BYTES_MAX`].
 fn append_to_history(history: &str, revision: i64) -> String {
     let history = format!("{history},{revision}");
     let mut latest = history.as_str();
@@ -121,18 +123,18 @@ impl Rollout<'_> {
         let min_ready_before = set.spec.as_ref().and_then(|s| s.min_ready_seconds);
         let changed = after != before || min_ready_before.unwrap_or_default() != min_ready;
         if changed {
-            let mut meta = at_this_version(&set.metadata);
-            // `scale.rs` patches these two itself, at the same version.
+            let mut meta = version_precondition(&set.metadata);
+            // Leave out the two size annotations, because `scale.rs` writes them.
             after.retain(|name, _| name != DESIRED_REPLICAS && name != MAX_REPLICAS);
             meta.insert("annotations".into(), json!(after));
             let patch = json!({"metadata": meta, "spec": {"minReadySeconds": min_ready}});
             step.outcome.write(WRITER.patch::<ReplicaSet>(key, patch));
         }
-        self.set_own_revision(next, step);
+        self.set_deployment_revision(next, step);
         changed
     }
 
-    fn set_own_revision(&self, revision: i64, step: &mut Step<'_>) {
+    fn set_deployment_revision(&self, revision: i64, step: &mut Step<'_>) {
         let annotations = self.deployment.metadata.annotations.as_ref();
         let revision = revision.to_string();
         if annotations.and_then(|a| a.get(REVISION)) != Some(&revision) {
@@ -149,11 +151,12 @@ impl Rollout<'_> {
             .annotations
             .clone()
             .unwrap_or_default();
-        annotations.retain(|name, _| !NOT_COPIED.contains(&name.as_str()));
+        annotations.retain(|name, _| !ANNOTATIONS_NOT_COPIED.contains(&name.as_str()));
         annotations
     }
 
-    /// The annotations that show whether the Deployment was scaled since, and by how much.
+    /// The annotations that record the Deployment's current size on a ReplicaSet. A later reconciliation uses them to
+    /// see whether the Deployment was scaled, and by how much.
     pub(super) fn size_annotations(&self) -> [(&'static str, String); 2] {
         let max = if self.replicas == 0 {
             0
@@ -166,11 +169,11 @@ impl Rollout<'_> {
         ]
     }
 
-    /// Creates the ReplicaSet of the present template with this many replicas. If another template has its name, counts
-    /// the collision in the status instead, and the next step tries the next name.
+    /// Creates the ReplicaSet for the current template with this many replicas. If another ReplicaSet already has the
+    /// name, increments `status.collisionCount` instead. That changes the hash, so the next step tries another name.
     pub(super) fn create_replica_set(&self, cache: &Cache, replicas: i32, step: &mut Step<'_>) {
         let hash = hash(&self.spec.template, self.collisions());
-        let name = names::extend(&self.key.name, &format!("-{hash}"));
+        let name = names::with_suffix(&self.key.name, &format!("-{hash}"));
         let key = ObjectKey::new(&self.key.namespace, &name);
         if cache.get::<ReplicaSet>(&key).is_some() {
             let collisions = json!({"collisionCount": self.collisions() + 1});
@@ -214,8 +217,8 @@ impl Rollout<'_> {
         } else {
             step.outcome.write(create);
         }
-        self.set_own_revision(revision, step);
-        step.created = Some(name);
+        self.set_deployment_revision(revision, step);
+        step.created_set_name = Some(name);
     }
 
     fn collisions(&self) -> i32 {
@@ -223,9 +226,10 @@ impl Rollout<'_> {
         status.and_then(|s| s.collision_count).unwrap_or_default()
     }
 
-    /// Deletes the oldest empty ReplicaSets beyond the history limit. Kubernetes keeps all of them until a roll-out is
-    /// complete; then a Deployment that changes again and again, and never completes, would collect them without limit.
-    pub(super) fn clean_up(&self, is_rolling_out: bool, step: &mut Step<'_>) {
+    /// Deletes the oldest empty ReplicaSets beyond the history limit. Kubernetes keeps all old ReplicaSets until a
+    /// roll-out is complete. Kagero does not, because a Deployment that changes often and never completes would collect
+    /// ReplicaSets without limit.
+    pub(super) fn delete_old_sets(&self, is_rolling_out: bool, step: &mut Step<'_>) {
         let limit = self
             .spec
             .revision_history_limit
@@ -250,7 +254,7 @@ impl Rollout<'_> {
     }
 }
 
-/// Whether it has no pods, and its controller has seen that it should have none.
+/// Whether a ReplicaSet has no pods, and the ReplicaSet controller has seen that it should have none.
 fn is_empty(set: &ReplicaSet) -> bool {
     let observed = set.status.as_ref().and_then(|s| s.observed_generation);
     spec_replicas(set) == 0

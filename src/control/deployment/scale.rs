@@ -1,7 +1,7 @@
 //! Sets the sizes of ReplicaSets, and distributes a change of `spec.replicas` over several of them.
 //!
-//! Scaling during a roll-out, or while it is paused, keeps the proportions between old and new, so that a broken new
-//! template does not get all the new pods.
+//! Scaling during a roll-out, or while the Deployment is paused, keeps the proportions between the old and new
+//! ReplicaSets, so that a broken new template does not get all the new pods.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Map, json};
 
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
-use super::{Rollout, Step, WRITER, available_replicas, spec_replicas, total};
-use crate::control::patches::at_this_version;
+use super::{Rollout, Step, WRITER, available_replicas, saturating_sum, spec_replicas};
+use crate::control::patches::version_precondition;
 use crate::resource::ObjectKey;
 
 impl Rollout<'_> {
-    /// Sets a ReplicaSet's size, and notes the Deployment's size in its annotations.
+    /// Sets a ReplicaSet's size, and records the Deployment's size in the ReplicaSet's annotations.
     pub(super) fn set_size(
         &self,
         key: &ObjectKey,
@@ -22,28 +22,28 @@ impl Rollout<'_> {
         size: i32,
         step: &mut Step<'_>,
     ) {
-        let before = spec_replicas(set);
+        let old_size = spec_replicas(set);
         let annotations = self.size_annotations();
         let is_annotated = annotations
             .iter()
-            .all(|(n, v)| annotation(set, n) == Some(v));
-        if size == before && is_annotated {
+            .all(|(name, value)| annotation(set, name) == Some(value));
+        if size == old_size && is_annotated {
             return;
         }
         let annotations: Map<_, _> = annotations
             .into_iter()
             .map(|(name, size)| (name.to_owned(), json!(size)))
             .collect();
-        let mut meta = at_this_version(&set.metadata);
+        let mut meta = version_precondition(&set.metadata);
         meta.insert("annotations".into(), annotations.into());
         let patch = json!({"metadata": meta, "spec": {"replicas": size}});
         let patch = WRITER.patch::<ReplicaSet>(key, patch);
-        if size == before {
+        if size == old_size {
             return step.outcome.write(patch);
         }
-        let direction = if size > before { "up" } else { "down" };
+        let direction = if size > old_size { "up" } else { "down" };
         let message = format!(
-            "Scaled {direction} replica set {} from {before} to {size}",
+            "Scaled {direction} replica set {} from {old_size} to {size}",
             key.name
         );
         let event = self.scaling_event(step, &message);
@@ -54,9 +54,9 @@ impl Rollout<'_> {
     pub(super) fn is_scaling(&self) -> bool {
         let mut active = self.all().filter(|(_, set)| spec_replicas(set) > 0);
         active.any(|(_, set)| {
-            let annotated =
+            let recorded_size =
                 annotation(set, DESIRED_REPLICAS).and_then(|size| size.parse::<i32>().ok());
-            annotated.is_some_and(|size| size != self.replicas)
+            recorded_size.is_some_and(|size| size != self.replicas)
         })
     }
 
@@ -74,7 +74,7 @@ impl Rollout<'_> {
         if let Some((key, set)) = single_set {
             return self.set_size(key, set, self.replicas, step);
         }
-        if self.new.is_some_and(|(_, set)| self.is_saturated(set)) {
+        if self.new.is_some_and(|(_, set)| self.has_all_replicas(set)) {
             for (key, set) in self.old.iter().filter(|(_, set)| spec_replicas(set) > 0) {
                 self.set_size(key, set, 0, step);
             }
@@ -83,7 +83,8 @@ impl Rollout<'_> {
         }
     }
 
-    fn is_saturated(&self, set: &ReplicaSet) -> bool {
+    /// Whether this ReplicaSet alone has all the Deployment's pods, and all of them are available.
+    fn has_all_replicas(&self, set: &ReplicaSet) -> bool {
         spec_replicas(set) == self.replicas
             && available_replicas(set) == self.replicas
             && annotation(set, DESIRED_REPLICAS) == Some(&self.replicas.to_string())
@@ -91,7 +92,7 @@ impl Rollout<'_> {
 
     /// Grows or shrinks each ReplicaSet by its share, the largest first. The rounding remainder goes to the largest.
     fn distribute(&self, mut sets: Vec<(&ObjectKey, &Arc<ReplicaSet>)>, step: &mut Step<'_>) {
-        let total = total(sets.iter().map(|(_, set)| spec_replicas(set)));
+        let total = saturating_sum(sets.iter().map(|(_, set)| spec_replicas(set)));
         let max_total = if self.replicas > 0 {
             self.replicas + self.max_surge
         } else {
@@ -99,7 +100,8 @@ impl Rollout<'_> {
         };
         let change = max_total - total;
         sets.sort_by_key(|(_, set)| spec_replicas(set));
-        // Of two ReplicaSets with the same size, the younger grows first and the older shrinks first.
+        // Put the largest ReplicaSet first. If two have the same size, the newer one comes first when scaling up, and
+        // the older one when scaling down.
         if change > 0 {
             sets.reverse();
         } else {
@@ -131,8 +133,8 @@ impl Rollout<'_> {
         if self.replicas == 0 {
             return -size;
         }
-        let annotated = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
-        let old_max_total = annotated.filter(|max| *max > 0);
+        let recorded_size = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
+        let old_max_total = recorded_size.filter(|max| *max > 0);
         let Some(old_max_total) =
             old_max_total.or_else(|| self.deployment.status.as_ref()?.replicas)
         else {

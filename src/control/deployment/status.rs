@@ -9,7 +9,7 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStat
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::{Rollout, Step, WRITER, spec_replicas, status_replicas, total};
+use super::{Rollout, Step, WRITER, saturating_sum, spec_replicas, status_replicas};
 use crate::control::patches::omit_zero;
 use crate::resource::request::time::whole_second;
 
@@ -22,29 +22,32 @@ const PAUSED: &str = "DeploymentPaused";
 const DEADLINE_SLACK: Duration = Duration::from_secs(1);
 
 impl<'a> Rollout<'a> {
-    /// Whether the roll-out is complete, by the present counts.
+    /// Whether the roll-out is complete, according to the ReplicaSets' current statuses.
     pub(super) fn is_complete(&self) -> bool {
         self.is_complete_with(&self.counts())
     }
 
     fn is_complete_with(&self, counts: &DeploymentStatus) -> bool {
-        let is_desired = |count: Option<i32>| count.unwrap_or_default() == self.replicas;
-        is_desired(counts.updated_replicas)
-            && is_desired(counts.replicas)
-            && is_desired(counts.available_replicas)
+        let equals_desired = |count: Option<i32>| count.unwrap_or_default() == self.replicas;
+        equals_desired(counts.updated_replicas)
+            && equals_desired(counts.replicas)
+            && equals_desired(counts.available_replicas)
     }
 
+    /// A status that has the pod counts of all ReplicaSets, but no conditions.
     fn counts(&self) -> DeploymentStatus {
         let status = |set: &'a ReplicaSet| set.status.as_ref();
         let available_of = |set| status(set).and_then(|s| s.available_replicas).unwrap_or(0);
         let ready_of = |set| status(set).and_then(|s| s.ready_replicas).unwrap_or(0);
-        let available = total(self.all().map(|(_, set)| available_of(set)));
-        let desired = total(self.all().map(|(_, set)| spec_replicas(set)));
+        let available = saturating_sum(self.all().map(|(_, set)| available_of(set)));
+        let desired = saturating_sum(self.all().map(|(_, set)| spec_replicas(set)));
         DeploymentStatus {
             observed_generation: self.deployment.metadata.generation,
-            replicas: Some(total(self.all().map(|(_, set)| status_replicas(set)))),
+            replicas: Some(saturating_sum(
+                self.all().map(|(_, set)| status_replicas(set)),
+            )),
             updated_replicas: Some(self.new.map_or(0, |(_, set)| status_replicas(set))),
-            ready_replicas: Some(total(self.all().map(|(_, set)| ready_of(set)))),
+            ready_replicas: Some(saturating_sum(self.all().map(|(_, set)| ready_of(set)))),
             available_replicas: Some(available),
             unavailable_replicas: Some((desired - available).max(0)),
             ..DeploymentStatus::default()
@@ -53,21 +56,21 @@ impl<'a> Rollout<'a> {
 
     /// Writes the status if it changed.
     pub(super) fn update_status(&self, step: &mut Step<'_>) {
-        let before = self.deployment.status.clone().unwrap_or_default();
+        let old_status = self.deployment.status.clone().unwrap_or_default();
         let counts = self.counts();
-        let mut conditions = before.conditions.clone().unwrap_or_default();
-        self.sync_progressing(&before, &counts, &mut conditions, step);
+        let mut conditions = old_status.conditions.clone().unwrap_or_default();
+        self.sync_progressing(&old_status, &counts, &mut conditions, step);
         self.sync_available(&counts, &mut conditions, step);
-        self.sync_failure(&mut conditions);
+        self.sync_replica_failure(&mut conditions);
         let count = |value: Option<i32>| value.unwrap_or_default();
         let unchanged = self.deployment.status.is_some()
-            && before.observed_generation == counts.observed_generation
-            && count(before.replicas) == count(counts.replicas)
-            && count(before.updated_replicas) == count(counts.updated_replicas)
-            && count(before.ready_replicas) == count(counts.ready_replicas)
-            && count(before.available_replicas) == count(counts.available_replicas)
-            && count(before.unavailable_replicas) == count(counts.unavailable_replicas)
-            && before.conditions.unwrap_or_default() == conditions;
+            && old_status.observed_generation == counts.observed_generation
+            && count(old_status.replicas) == count(counts.replicas)
+            && count(old_status.updated_replicas) == count(counts.updated_replicas)
+            && count(old_status.ready_replicas) == count(counts.ready_replicas)
+            && count(old_status.available_replicas) == count(counts.available_replicas)
+            && count(old_status.unavailable_replicas) == count(counts.unavailable_replicas)
+            && old_status.conditions.unwrap_or_default() == conditions;
         if unchanged {
             return;
         }
@@ -86,7 +89,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Copies the reason why the newest ReplicaSet cannot create its pods into the conditions.
-    fn sync_failure(&self, conditions: &mut Vec<DeploymentCondition>) {
+    fn sync_replica_failure(&self, conditions: &mut Vec<DeploymentCondition>) {
         const FAILURE: &str = "ReplicaFailure";
         let status = self.new.and_then(|(_, set)| set.status.as_ref());
         let mut failure = status
@@ -130,15 +133,15 @@ impl<'a> Rollout<'a> {
         set_condition(conditions, AVAILABLE, status, reason, message.into(), step);
     }
 
-    /// `Progressing`, as in Kubernetes' `syncRolloutStatus` and `checkPausedConditions`.
+    /// Updates the condition `Progressing`, as in Kubernetes' `syncRolloutStatus` and `checkPausedConditions`.
     fn sync_progressing(
         &self,
-        before: &DeploymentStatus,
+        old_status: &DeploymentStatus,
         counts: &DeploymentStatus,
         conditions: &mut Vec<DeploymentCondition>,
         step: &mut Step<'_>,
     ) {
-        // The API's largest value means "no deadline".
+        // As in Kubernetes, `i32::MAX` means "no deadline".
         let deadline = self
             .spec
             .progress_deadline_seconds
@@ -169,7 +172,7 @@ impl<'a> Rollout<'a> {
             return;
         }
         let subject = self.subject(step);
-        if let Some(name) = &step.created {
+        if let Some(name) = &step.created_set_name {
             let message = format!("Created new replica set {name:?}");
             return refresh_progressing(conditions, "True", "NewReplicaSetCreated", message, step);
         }
@@ -180,7 +183,7 @@ impl<'a> Rollout<'a> {
         if self.is_complete_with(counts) {
             let message = format!("{subject} has successfully progressed.");
             refresh_progressing(conditions, "True", NEW_SET_AVAILABLE, message, step);
-        } else if has_progressed(before, counts) || current.is_none() {
+        } else if has_progressed(old_status, counts) || current.is_none() {
             let message = format!("{subject} is progressing.");
             refresh_progressing(conditions, "True", "ReplicaSetUpdated", message, step);
         } else if let Some(current) = current.filter(|_| !was_complete) {
@@ -188,9 +191,10 @@ impl<'a> Rollout<'a> {
         }
     }
 
+    /// Names the new ReplicaSet, or else the Deployment, for the start of a condition's message.
     fn subject(&self, step: &Step<'_>) -> String {
         let name = self.new.map(|(key, _)| key.name.as_str());
-        let name = name.or(step.created.as_deref());
+        let name = name.or(step.created_set_name.as_deref());
         name.map_or_else(
             || format!("Deployment {:?}", self.key.name),
             |name| format!("ReplicaSet {name:?}"),
@@ -198,7 +202,8 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// Reports a timeout if nothing has changed for longer than the deadline; otherwise asks for a check at that time.
+/// Reports a timeout if nothing has changed for longer than the deadline; otherwise requeues the Deployment for the end
+/// of the deadline.
 fn check_deadline(
     current: &DeploymentCondition,
     deadline: i32,
@@ -225,13 +230,13 @@ fn check_deadline(
 }
 
 /// Whether any count moved towards completion since the last status.
-fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
+fn has_progressed(old_status: &DeploymentStatus, new_status: &DeploymentStatus) -> bool {
     let count = |value: Option<i32>| value.unwrap_or_default();
-    let old = |s: &DeploymentStatus| count(s.replicas) - count(s.updated_replicas);
-    count(after.updated_replicas) > count(before.updated_replicas)
-        || old(after) < old(before)
-        || count(after.ready_replicas) > count(before.ready_replicas)
-        || count(after.available_replicas) > count(before.available_replicas)
+    let old_pods = |s: &DeploymentStatus| count(s.replicas) - count(s.updated_replicas);
+    count(new_status.updated_replicas) > count(old_status.updated_replicas)
+        || old_pods(new_status) < old_pods(old_status)
+        || count(new_status.ready_replicas) > count(old_status.ready_replicas)
+        || count(new_status.available_replicas) > count(old_status.available_replicas)
 }
 
 fn find_condition<'a>(
@@ -258,7 +263,7 @@ fn set_condition(
     if current.is_some_and(|c| c.status == status) && reason_is(current, reason) {
         return;
     }
-    put_condition(conditions, kind, status, reason, message, step);
+    replace_condition(conditions, kind, status, reason, message, step);
 }
 
 /// Sets the condition Progressing even if it is unchanged, because the progress deadline counts from its update time.
@@ -269,10 +274,10 @@ fn refresh_progressing(
     message: String,
     step: &Step<'_>,
 ) {
-    put_condition(conditions, PROGRESSING, status, reason, message, step);
+    replace_condition(conditions, PROGRESSING, status, reason, message, step);
 }
 
-fn put_condition(
+fn replace_condition(
     conditions: &mut Vec<DeploymentCondition>,
     kind: &str,
     status: &str,

@@ -38,11 +38,11 @@ fn settle_all(world: &mut World) {
         world.settle(&CONTROLLERS);
         let before = world.cache.revision();
         world.run_pods();
-        world.end_pods();
+        world.remove_terminating_pods();
         if world.cache.revision() == before {
             return;
         }
-        world.pass(Duration::from_secs(1));
+        world.advance_clock(Duration::from_secs(1));
     }
     panic!("the world does not settle");
 }
@@ -67,6 +67,7 @@ fn sizes(world: &World) -> Vec<String> {
     sizes
 }
 
+/// The status and the reason of one of the Deployment's conditions.
 fn condition(world: &World, kind: &str) -> (String, String) {
     let status = world.get(DEPLOYMENT).unwrap()["status"].clone();
     let conditions = status["conditions"].as_array().unwrap();
@@ -187,7 +188,7 @@ fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
     settle_all(&mut world);
     set_image(&mut world, "broken");
     world.settle(&CONTROLLERS);
-    world.end_pods();
+    world.remove_terminating_pods();
     world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["broken 2", "web:1 3"]);
     let outcome = Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
@@ -195,7 +196,7 @@ fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
         outcome.unwrap().requeue_after,
         Some(Duration::from_secs(601))
     );
-    world.pass(Duration::from_secs(601));
+    world.advance_clock(Duration::from_secs(601));
     world.settle(&CONTROLLERS);
     assert_eq!(
         condition(&world, "Progressing"),
@@ -250,10 +251,11 @@ fn deployment_proportional() {
     set_image(&mut world, "broken");
     for _ in 0..5 {
         world.settle(&CONTROLLERS);
-        world.end_pods();
+        world.remove_terminating_pods();
     }
     assert_eq!(sizes(&world), ["broken 5", "web:1 8"]);
-    // The example of Kubernetes' documentation, "Proportional scaling": 10 → 15 gives 8 → 11 and 5 → 7.
+    // This is the example "Proportional scaling" from Kubernetes' documentation. Scaling from 10 to 15 replicas grows
+    // the ReplicaSets from 8 to 11 and from 5 to 7.
     world.patch(DEPLOYMENT, json!({"spec": {"replicas": 15}}));
     world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["broken 7", "web:1 11"]);
@@ -336,6 +338,7 @@ fn deployment_rollover() {
     assert_eq!(sizes(&world), ["broken 0", "web:1 0", "web:2 4"]);
 }
 
+/// The status follows each change of the Deployment, from its creation to its deletion.
 #[test]
 fn deployment_lifecycle() {
     let mut world = world(&json!({}));
@@ -375,21 +378,22 @@ fn bounds_are_rounded_as_in_kubernetes() {
         });
         let spec = serde_json::from_value(spec.clone()).unwrap();
         assert_eq!(
-            super::bounds(&spec, replicas),
+            super::max_surge_and_unavailable(&spec, replicas),
             expected,
             "{replicas} {surge} {unavailable}"
         );
     }
 }
 
-/// One step of a random test: a controller reconciles, a pod starts or ends, or the image changes.
+/// One step of a random test: a controller reconciles, a pod starts or ends, or the image changes. The number selects
+/// the ReplicaSet, the pod or the image's version.
 #[derive(Clone, Debug)]
 enum Action {
     Deployment,
     ReplicaSet(usize),
     PodStarts(usize),
     PodEnds(usize),
-    Image(u8),
+    SetImage(u8),
 }
 
 fn action() -> impl Strategy<Value = Action> {
@@ -398,7 +402,7 @@ fn action() -> impl Strategy<Value = Action> {
         6 => (0_usize..8).prop_map(Action::ReplicaSet),
         6 => (0_usize..32).prop_map(Action::PodStarts),
         4 => (0_usize..32).prop_map(Action::PodEnds),
-        1 => (0_u8..3).prop_map(Action::Image),
+        1 => (0_u8..3).prop_map(Action::SetImage),
     ]
 }
 
@@ -422,13 +426,13 @@ fn apply_action(world: &mut World, action: &Action) {
         }
         Action::PodEnds(index) => {
             let pods = world.pods();
-            let terminating = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
-            let mut terminating = pods.iter().filter(|(_, pod)| terminating(pod));
+            let is_terminating = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
+            let mut terminating = pods.iter().filter(|(_, pod)| is_terminating(pod));
             if let Some((key, _)) = terminating.nth(index % pods.len().max(1)) {
                 world.remove(&format!("pods/default/{}", key.name));
             }
         }
-        Action::Image(version) => set_image(world, &format!("web:{version}")),
+        Action::SetImage(version) => set_image(world, &format!("web:{version}")),
     }
 }
 
@@ -483,17 +487,17 @@ fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actio
 /// then scaled up the next ReplicaSet too early.
 #[test]
 fn a_new_pod_counts_towards_the_surge_before_a_status_shows_it() {
-    use Action::{Deployment, Image, ReplicaSet};
+    use Action::{Deployment, ReplicaSet, SetImage};
     let actions = [
-        Image(0),
+        SetImage(0),
         Deployment,
         Deployment,
         ReplicaSet(1),
         ReplicaSet(5),
-        Image(2),
+        SetImage(2),
         Deployment,
         ReplicaSet(2),
-        Image(0),
+        SetImage(0),
         Deployment,
         Deployment,
         Deployment,
@@ -510,10 +514,11 @@ fn the_number_of_revisions_is_limited_even_if_no_roll_out_completes() {
     for n in 2..40 {
         set_image(&mut world, &format!("web:{n}"));
         world.settle(&CONTROLLERS);
-        world.end_pods();
+        world.remove_terminating_pods();
         world.settle(&CONTROLLERS);
     }
     let sizes = sizes(&world);
+    // During a roll-out, the default limit of ten old ReplicaSets applies, instead of the lower limit in the spec.
     assert!((2..=12).contains(&sizes.len()), "{sizes:?}");
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::control::world::{World, key, template};
 use crate::control::{Deployments, ReplicaSets};
-use crate::resource::{Plan, PodSecurity, Request, ResourceName, Stamp, Status, Verb, plan};
+use crate::resource::{Plan, PlanInputs, PodSecurity, Request, ResourceName, Status, Verb, plan};
 
 const BUDGET: &str = "poddisruptionbudgets.policy/default/b";
 
@@ -49,12 +49,12 @@ fn eviction(pod: &str) -> Request {
 
 /// Computes the transactions for a request from the current state, without applying them.
 fn plan_request(world: &World, request: &Request) -> Result<Plan, Status> {
-    let mut stamp = Stamp {
+    let mut inputs = PlanInputs {
         now: world.now,
         entropy: &mut world.entropy.clone(),
         pod_security: PodSecurity::default(),
     };
-    plan(&world.view(), request, &mut stamp)
+    plan(&world.view(), request, &mut inputs)
 }
 
 fn evict(world: &mut World, pod: &str) -> Result<(), Status> {
@@ -64,6 +64,7 @@ fn evict(world: &mut World, pod: &str) -> Result<(), Status> {
     Ok(())
 }
 
+/// The status shows the allowed disruptions and the desired healthy pods, for each form of budget.
 #[test]
 fn pdb_status_computed() {
     let cases = [
@@ -87,6 +88,7 @@ fn pdb_status_computed() {
     }
 }
 
+/// An eviction is refused with 429 while the budget allows no disruption.
 #[test]
 fn pdb_blocks_eviction() {
     let mut world = world(json!({"minAvailable": 2}));
@@ -100,7 +102,7 @@ fn pdb_blocks_eviction() {
             .iter()
             .any(|c| c["type"] == "DisruptionTarget" && c["status"] == "True")
     );
-    evict(&mut world, &pods[0]).expect("a repeated eviction needs no budget");
+    evict(&mut world, &pods[0]).expect("evicting the same pod again should not use the budget");
     let error = evict(&mut world, &pods[1]).unwrap_err();
     assert_eq!(error.code, 429);
     assert!(
@@ -110,7 +112,7 @@ fn pdb_blocks_eviction() {
         "{error}"
     );
     settle(&mut world);
-    world.end_pods();
+    world.remove_terminating_pods();
     settle(&mut world);
     assert_eq!(
         evict(&mut world, &pods[1]).unwrap_err().code,
@@ -155,7 +157,7 @@ fn a_roll_out_counts_the_deployments_replicas_once() {
 }
 
 #[test]
-fn an_unready_pod_may_always_be_evicted() {
+fn with_always_allow_an_unready_pod_may_be_evicted() {
     let mut world =
         world(json!({"maxUnavailable": 0, "unhealthyPodEvictionPolicy": "AlwaysAllow"}));
     let pods = world.names::<Pod>();
@@ -182,7 +184,7 @@ fn the_budget_is_restored_if_an_evicted_pod_is_never_deleted() {
         outcome.unwrap().requeue_after,
         Some(Duration::from_secs(120))
     );
-    world.pass(Duration::from_secs(120));
+    world.advance_clock(Duration::from_secs(120));
     settle(&mut world);
     assert_eq!(disruptions_allowed(&world), 1);
 }
@@ -195,9 +197,9 @@ fn only_one_of_two_concurrent_evictions_can_use_the_budget() {
         let [transaction] = &eviction.transactions[..] else {
             panic!("the eviction and the budget must share one transaction");
         };
-        let compared = transaction.compare.iter();
-        let compared: Vec<&str> = compared.map(|compare| compare.key.as_str()).collect();
-        assert!(compared.contains(&BUDGET), "{compared:?}");
+        let compared_keys = transaction.compare.iter();
+        let compared_keys: Vec<&str> = compared_keys.map(|compare| compare.key.as_str()).collect();
+        assert!(compared_keys.contains(&BUDGET), "{compared_keys:?}");
     }
 }
 
@@ -205,7 +207,8 @@ fn only_one_of_two_concurrent_evictions_can_use_the_budget() {
 fn a_new_pod_cannot_reuse_the_disruption_of_an_earlier_pod_with_its_name() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
-    // An earlier pod of this name was evicted (as in a StatefulSet), and the controller has not recounted since.
+    // An earlier pod of this name was evicted (as in a StatefulSet), and the controller has not updated the budget
+    // since then.
     use_up_budget(&mut world, &pods[0]);
     assert_eq!(evict(&mut world, &pods[0]).unwrap_err().code, 429);
 }
@@ -228,7 +231,7 @@ fn an_outdated_count_does_not_undo_an_eviction() {
 }
 
 #[test]
-fn the_last_possible_time_of_an_eviction_causes_no_panic() {
+fn the_maximum_timestamp_in_disrupted_pods_causes_no_panic() {
     let mut world = world(json!({"minAvailable": 2}));
     let pod = world.names::<Pod>().remove(0);
     let status = json!({"disruptedPods": {pod: "9999-12-30T21:59:59Z"}});
@@ -239,8 +242,8 @@ fn the_last_possible_time_of_an_eviction_causes_no_panic() {
 
 #[test]
 fn an_eviction_counts_as_expensive_because_it_reads_all_budgets() {
-    use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
+    use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
     let world = world(json!({"minAvailable": 2}));
     let request = eviction(&world.names::<Pod>()[0]);
-    assert!(work_bytes(&world.view(), &request) >= COLLECTION_WORK_BYTES);
+    assert!(work_bytes(&world.view(), &request) >= EXPENSIVE_WORK_BYTES);
 }

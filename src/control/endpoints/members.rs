@@ -7,13 +7,14 @@ use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePor
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Group, selects};
+use super::{EndpointGroup, selects};
 use crate::resource::cache::pods::{is_ready, is_terminated, is_terminating, node_name};
 use crate::resource::{Cache, ObjectKey};
 
-const ZONE: &str = "topology.kubernetes.io/zone";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The maximum number of ports in all groups of one Service. Pods whose named ports have different numbers are in
-/// different groups, and each group repeats all ports of the Service. Pods that need a further group are left out.
+/// different groups, and each group repeats all ports of the Service. A pod is left out if its group would exceed this
+/// limit.
 const GROUP_PORTS_MAX: usize = 20_000;
 
 /// For each port of a Service, the number of its target port in one pod. `None` if the pod lacks the named port.
@@ -35,11 +36,11 @@ pub(super) fn pods<'a>(
 /// The pod's addresses, the preferred one first.
 pub(super) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
     let status = pod.status.as_ref();
-    let listed = status.into_iter().flat_map(|s| s.pod_ips.iter().flatten());
-    let listed = listed.map(|address| address.ip.as_str());
+    let all_ips = status.into_iter().flat_map(|s| s.pod_ips.iter().flatten());
+    let all_ips = all_ips.map(|address| address.ip.as_str());
     let primary = status.and_then(|status| status.pod_ip.as_deref());
     let is_secondary = move |address: &&str| primary != Some(*address);
-    let all = primary.into_iter().chain(listed.filter(is_secondary));
+    let all = primary.into_iter().chain(all_ips.filter(is_secondary));
     all.filter(|address| !address.is_empty())
 }
 
@@ -50,8 +51,8 @@ pub(super) fn groups(
     service: &Service,
     pods: &[&Arc<Pod>],
     family: &'static str,
-) -> Vec<Group> {
-    let mut groups: BTreeMap<TargetPorts, Group> = BTreeMap::new();
+) -> Vec<EndpointGroup> {
+    let mut groups: BTreeMap<TargetPorts, EndpointGroup> = BTreeMap::new();
     for pod in pods {
         let is_ipv6 = family == "IPv6";
         let pod_addresses = addresses(pod).filter(|address| address.contains(':') == is_ipv6);
@@ -60,19 +61,22 @@ pub(super) fn groups(
             continue;
         }
         let targets = target_ports(service, pod);
-        if !has_room(&groups, &targets) {
+        if !can_add_to_group(&groups, &targets) {
             continue;
         }
         let group = groups
             .entry(targets)
-            .or_insert_with_key(|targets| Group::new(family, ports(service, targets)));
+            .or_insert_with_key(|targets| EndpointGroup::new(family, ports(service, targets)));
         group.add(endpoint(cache, service, pod, pod_addresses));
     }
     groups.into_values().collect()
 }
 
-/// Whether the group for these target ports exists, or may be added.
-pub(super) fn has_room<T>(groups: &BTreeMap<TargetPorts, T>, targets: &[Option<i32>]) -> bool {
+/// Whether the group for these target ports exists, or can be added without exceeding [`GROUP_PORTS_MAX`].
+pub(super) fn can_add_to_group<T>(
+    groups: &BTreeMap<TargetPorts, T>,
+    targets: &[Option<i32>],
+) -> bool {
     (groups.len() + 1) * targets.len() <= GROUP_PORTS_MAX || groups.contains_key(targets)
 }
 
@@ -98,13 +102,13 @@ pub(super) fn ports(service: &Service, targets: &[Option<i32>]) -> Vec<EndpointP
 
 /// Finds the Service's target ports in a pod.
 pub(super) fn target_ports(service: &Service, pod: &Pod) -> TargetPorts {
-    let named = named_ports(pod);
+    let ports_by_name = named_ports(pod);
     let resolve = |port: &ServicePort| match &port.target_port {
         None => Some(port.port),
         Some(IntOrString::Int(number)) => Some(*number),
         Some(IntOrString::String(name)) => {
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            named.get(&(name.as_str(), protocol)).copied()
+            ports_by_name.get(&(name.as_str(), protocol)).copied()
         }
     };
     service_ports(service).map(resolve).collect()
@@ -112,25 +116,29 @@ pub(super) fn target_ports(service: &Service, pod: &Pod) -> TargetPorts {
 
 /// The numbers of a pod's ports, by name and protocol. If several containers use a name, the first container wins.
 fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
-    let mut named = BTreeMap::new();
-    let Some(spec) = &pod.spec else { return named };
+    let mut ports_by_name = BTreeMap::new();
+    let Some(spec) = &pod.spec else {
+        return ports_by_name;
+    };
     let init = spec.init_containers.iter().flatten();
     let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
     let containers = spec.containers.iter().chain(sidecars);
     for port in containers.flat_map(|container| container.ports.iter().flatten()) {
         if let Some(name) = port.name.as_deref() {
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            named.entry((name, protocol)).or_insert(port.container_port);
+            ports_by_name
+                .entry((name, protocol))
+                .or_insert(port.container_port);
         }
     }
-    named
+    ports_by_name
 }
 
 fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>) -> Endpoint {
     let (serving, terminating) = (is_ready(pod), is_terminating(pod));
     let node = node_name(pod);
     let node_object = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
-    let zone = node_object.and_then(|node| node.metadata.labels.as_ref()?.get(ZONE).cloned());
+    let zone = node_object.and_then(|node| node.metadata.labels.as_ref()?.get(ZONE_LABEL).cloned());
     Endpoint {
         addresses,
         conditions: Some(EndpointConditions {
@@ -146,7 +154,7 @@ fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>)
     }
 }
 
-/// Whether the Service lists unready pods as ready. Pods need this, e.g., to find each other while they start.
+/// Whether the Service lists unready pods as ready. Pods need this, for example, to find each other while they start.
 pub(super) fn publishes_not_ready(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.and_then(|spec| spec.publish_not_ready_addresses) == Some(true)

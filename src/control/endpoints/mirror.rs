@@ -7,9 +7,9 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use rand::RngCore;
 use serde_json::json;
 
-use super::{Group, SliceOwner, is_live, uid};
+use super::{EndpointGroup, SliceOwner, is_live, uid};
 use crate::control::claim::owners;
-use crate::control::patches::{at_this_version, controller_reference};
+use crate::control::patches::{controller_reference, version_precondition};
 use crate::control::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Writer};
@@ -17,7 +17,7 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:endpointslicemirroring-controller",
 };
-/// Label of Endpoints that are not to be copied.
+/// Endpoints that have this label with the value `true` are not copied.
 const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// This annotation marks Endpoints that serve as a lock for leader election, as was usual before Leases existed.
 const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
@@ -64,7 +64,9 @@ impl Controller for Mirror {
         if let Some(service) = service {
             add_owner(key, endpoints, service, &mut outcome);
             let subsets = endpoints.subsets.iter().flatten();
-            groups.extend(subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|f| group(subset, f))));
+            groups.extend(
+                subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|family| group(subset, family))),
+            );
         }
         let meta = &endpoints.metadata;
         let owner = SliceOwner {
@@ -95,7 +97,8 @@ fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     !has_selector && !is_leader_lock && skip.is_none_or(|skip| skip != "true")
 }
 
-/// Makes the Service an owner of the Endpoints, so that they are deleted together with the Service, as in Kubernetes.
+/// Makes the Service an owner of the Endpoints, so that the Endpoints are deleted together with the Service, as in
+/// Kubernetes.
 fn add_owner(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome: &mut Outcome) {
     let meta = &endpoints.metadata;
     let mut owners = meta.owner_references.clone().unwrap_or_default();
@@ -108,35 +111,36 @@ fn add_owner(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome:
     let mut owner = controller_reference("v1", "Service", &service.metadata);
     owner.controller = None;
     owners.push(owner);
-    let mut metadata = at_this_version(meta);
+    let mut metadata = version_precondition(meta);
     metadata.insert("ownerReferences".into(), json!(owners));
     outcome.write(WRITER.patch::<Endpoints>(key, json!({ "metadata": metadata })));
 }
 
-fn group(subset: &EndpointSubset, family: &'static str) -> Group {
+/// Converts the addresses of one IP family in a subset into a group of endpoints with the same ports.
+fn group(subset: &EndpointSubset, family: &'static str) -> EndpointGroup {
     let ports = subset.ports.iter().flatten().map(|port| EndpointPort {
         name: Some(port.name.clone().unwrap_or_default()),
         port: Some(port.port),
         protocol: port.protocol.clone(),
         app_protocol: port.app_protocol.clone(),
     });
-    let mut group = Group::new(family, ports.collect());
+    let mut group = EndpointGroup::new(family, ports.collect());
     let ready = subset.addresses.iter().flatten().map(|a| (a, true));
     let not_ready = subset.not_ready_addresses.iter().flatten();
     let all = ready.chain(not_ready.map(|address| (address, false)));
-    for (address, ready) in all.take(SUBSET_ADDRESSES_MAX) {
+    for (address, is_ready) in all.take(SUBSET_ADDRESSES_MAX) {
         if address.ip.contains(':') == (family == "IPv6") {
-            group.add(endpoint(address, ready));
+            group.add(endpoint(address, is_ready));
         }
     }
     group
 }
 
-fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
+fn endpoint(address: &EndpointAddress, is_ready: bool) -> Endpoint {
     Endpoint {
         addresses: vec![address.ip.clone()],
         conditions: Some(EndpointConditions {
-            ready: Some(ready),
+            ready: Some(is_ready),
             ..EndpointConditions::default()
         }),
         hostname: address.hostname.clone(),

@@ -18,12 +18,12 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use mirror::Mirror;
-pub(super) use packing::{Group, SliceOwner};
+pub(super) use packing::{EndpointGroup, SliceOwner};
 pub use slices::EndpointSlices;
 pub(super) use whole::DesiredEndpoints;
 pub use whole::WholeEndpoints;
 
-use crate::resource::cache::{Cached, Change, SERVICE_NAME};
+use crate::resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
 use crate::resource::{Cache, ObjectKey};
 
 /// The label that names the controller of a slice.
@@ -31,7 +31,7 @@ const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// This label marks the slices and Endpoints of a headless Service, which is a Service without a cluster IP.
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// The Service's selector. `None` if the controllers do not write this Service's endpoints: the Service has no
+/// The Service's selector. `None` if the endpoint controllers do not write this Service's endpoints: the Service has no
 /// selector, or its type is `ExternalName`.
 fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let spec = service.spec.as_ref()?;
@@ -45,14 +45,14 @@ fn selects(selector: &BTreeMap<String, String>, labels: &BTreeMap<String, String
         .all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// The Services that a changed pod belongs to, or belonged to before.
-fn services_of(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+/// The Services whose selector matches a changed pod now, or matched the pod before the change.
+fn services_selecting_pod(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let pod = cache.get::<Pod>(&change.key);
     let current = pod.and_then(|pod| pod.metadata.labels.as_ref());
-    let labels: Vec<_> = current.into_iter().chain(&change.labels_before).collect();
+    let label_maps: Vec<_> = current.into_iter().chain(&change.labels_before).collect();
     let selects_pod = |service: &Service| {
         let selector = selector(service);
-        selector.is_some_and(|selector| labels.iter().any(|labels| selects(selector, labels)))
+        selector.is_some_and(|selector| label_maps.iter().any(|labels| selects(selector, labels)))
     };
     let services = cache.in_namespace::<Service>(&change.key.namespace);
     let services = services.filter(|(_, service)| selects_pod(service));
@@ -60,26 +60,26 @@ fn services_of(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
 }
 
 /// The labels for a Service's slices and Endpoints: the Service's labels, plus [`HEADLESS`] if it has no cluster IP.
-fn labels_of(service: &Service) -> BTreeMap<String, String> {
+fn endpoint_labels(service: &Service) -> BTreeMap<String, String> {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
-    let address = service
+    let cluster_ip = service
         .spec
         .as_ref()
         .and_then(|spec| spec.cluster_ip.as_deref());
     labels.remove(HEADLESS);
-    if matches!(address, None | Some("" | "None")) {
+    if matches!(cluster_ip, None | Some("" | "None")) {
         labels.insert(HEADLESS.into(), String::new());
     }
     labels
 }
 
-/// Whether the object is not being deleted, so that dependent objects may still be written for it.
+/// Whether the object is not being deleted. Only such an object is updated, or gets new dependent objects.
 fn is_live<T: Cached>(object: &T) -> bool {
     object.meta().deletion_timestamp.is_none()
 }
 
 /// The merge patch that turns the map `current` into `wanted`; `None` if the two maps are already equal.
-fn map_patch(
+fn merge_patch_for_map(
     current: Option<&BTreeMap<String, String>>,
     wanted: &BTreeMap<String, String>,
 ) -> Option<serde_json::Value> {

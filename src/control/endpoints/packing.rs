@@ -11,26 +11,27 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, map_patch};
+use super::{HEADLESS, MANAGED_BY, SERVICE_NAME_LABEL, merge_patch_for_map};
 use crate::control::Outcome;
-use crate::control::patches::at_this_version;
+use crate::control::patches::version_precondition;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 pub(super) const SLICE_ENDPOINTS_MAX: usize = 100;
-/// The labels of an owner are copied to its slices only if it has at most this many. An owner may have a thousand
-/// slices, and a thousand labels may take 400 KB.
+/// The labels of a [`SliceOwner`] are copied to its slices only if there are at most this many labels. Without a limit,
+/// each of a thousand slices could get 400 KB of labels.
 pub(super) const COPIED_LABELS_MAX: usize = 64;
 
 /// Endpoints that have the same IP family and the same ports, and so can be in the same slice.
 #[derive(Clone, Debug)]
-pub(in crate::control) struct Group {
+pub(in crate::control) struct EndpointGroup {
     family: &'static str,
     ports: Vec<EndpointPort>,
+    /// The endpoints, by their [`identity`].
     endpoints: BTreeMap<String, Endpoint>,
 }
 
-impl Group {
+impl EndpointGroup {
     pub(in crate::control) fn new(family: &'static str, ports: Vec<EndpointPort>) -> Self {
         Self {
             family,
@@ -43,7 +44,7 @@ impl Group {
         self.endpoints.insert(identity(&endpoint), endpoint);
     }
 
-    fn fits(&self, slice: &EndpointSlice) -> bool {
+    fn has_family_and_ports_of(&self, slice: &EndpointSlice) -> bool {
         let ports = slice.ports.as_deref().unwrap_or_default();
         slice.address_type == self.family && ports == self.ports
     }
@@ -51,8 +52,8 @@ impl Group {
 
 /// Drops empty groups, and merges groups that have the same family and ports. Without merging, two such groups would
 /// compete for the same slices.
-fn merge_groups(groups: Vec<Group>) -> Vec<Group> {
-    let mut merged: Vec<Group> = Vec::new();
+fn merge_groups(groups: Vec<EndpointGroup>) -> Vec<EndpointGroup> {
+    let mut merged: Vec<EndpointGroup> = Vec::new();
     for group in groups.into_iter().filter(|g| !g.endpoints.is_empty()) {
         let same_group = merged
             .iter_mut()
@@ -71,7 +72,7 @@ fn identity(endpoint: &Endpoint) -> String {
     pod.unwrap_or_else(|| endpoint.addresses.first().cloned().unwrap_or_default())
 }
 
-/// The object that owns a set of slices, and the metadata that these slices share.
+/// The object that owns a set of slices (a Service or an `Endpoints` object), and the metadata that these slices share.
 #[derive(Debug)]
 pub(in crate::control) struct SliceOwner {
     pub(in crate::control) writer: Writer,
@@ -85,12 +86,13 @@ pub(in crate::control) struct SliceOwner {
     pub(in crate::control) required_families: Vec<&'static str>,
 }
 
-/// The desired content of a slice.
+/// An existing slice, and the endpoints that it should have.
 struct PlannedSlice<'a> {
     key: &'a ObjectKey,
-    slice: &'a Arc<EndpointSlice>,
+    stored: &'a Arc<EndpointSlice>,
     endpoints: Vec<Endpoint>,
-    changed: bool,
+    /// Whether `endpoints` differs from the endpoints of `stored`.
+    is_changed: bool,
 }
 
 impl SliceOwner {
@@ -98,21 +100,21 @@ impl SliceOwner {
     pub(in crate::control) fn sync(
         mut self,
         cache: &Cache,
-        groups: Vec<Group>,
+        groups: Vec<EndpointGroup>,
         outcome: &mut Outcome,
     ) {
         if self.labels.len() > COPIED_LABELS_MAX {
             self.labels.retain(|key, _| key == HEADLESS);
         }
         self.labels
-            .insert(SERVICE_NAME.into(), self.service.name.clone());
+            .insert(SERVICE_NAME_LABEL.into(), self.service.name.clone());
         self.labels.insert(MANAGED_BY.into(), self.manager.into());
         let existing = cache.owned_by::<EndpointSlice>(&self.service.namespace, &self.owner.uid);
         let mut existing: Vec<_> = existing
             .filter(|(_, slice)| slice.metadata.deletion_timestamp.is_none())
             .collect();
-        let mut missing_families = std::mem::take(&mut self.required_families);
-        missing_families.retain(|family| {
+        let mut empty_families = std::mem::take(&mut self.required_families);
+        empty_families.retain(|family| {
             groups
                 .iter()
                 .all(|group| group.family != *family || group.endpoints.is_empty())
@@ -120,23 +122,23 @@ impl SliceOwner {
         for group in merge_groups(groups) {
             let (matching, others) = existing
                 .into_iter()
-                .partition(|(_, slice)| group.fits(slice));
+                .partition(|(_, slice)| group.has_family_and_ports_of(slice));
             existing = others;
             self.pack(group, matching, outcome);
         }
         for (key, slice) in existing {
             // If a required family has no endpoints, keep one of its slices, empty, ready for future pods.
-            let family_index = missing_families
+            let family_index = empty_families
                 .iter()
                 .position(|family| slice.address_type == *family);
             match family_index {
                 Some(index) => {
-                    missing_families.remove(index);
-                    self.write(
+                    empty_families.remove(index);
+                    self.patch_if_needed(
                         PlannedSlice {
                             key,
-                            slice,
-                            changed: !slice.endpoints.is_empty(),
+                            stored: slice,
+                            is_changed: !slice.endpoints.is_empty(),
                             endpoints: Vec::new(),
                         },
                         outcome,
@@ -147,14 +149,16 @@ impl SliceOwner {
                 }
             }
         }
-        for family in missing_families {
-            self.create(&Group::new(family, Vec::new()), Vec::new(), outcome);
+        for family in empty_families {
+            self.create(&EndpointGroup::new(family, Vec::new()), Vec::new(), outcome);
         }
     }
 
+    /// Distributes a group's endpoints over the existing slices that have the group's family and ports (`matching`),
+    /// and over new slices. Deletes the slices that become empty.
     fn pack(
         &self,
-        mut group: Group,
+        mut group: EndpointGroup,
         matching: Vec<(&ObjectKey, &Arc<EndpointSlice>)>,
         outcome: &mut Outcome,
     ) {
@@ -166,8 +170,8 @@ impl SliceOwner {
                 .collect();
             slices.push(PlannedSlice {
                 key,
-                slice,
-                changed: endpoints != slice.endpoints,
+                stored: slice,
+                is_changed: endpoints != slice.endpoints,
                 endpoints,
             });
         }
@@ -175,7 +179,7 @@ impl SliceOwner {
             std::mem::take(&mut group.endpoints).into_values().collect();
         let free_space =
             |slice: &PlannedSlice<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
-        for slice in slices.iter_mut().filter(|slice| slice.changed) {
+        for slice in slices.iter_mut().filter(|slice| slice.is_changed) {
             let count = unplaced.len().min(free_space(slice));
             slice.endpoints.extend(unplaced.drain(..count));
         }
@@ -192,7 +196,7 @@ impl SliceOwner {
                 .filter(|slice| free_space(slice) >= unplaced.len());
             match large_enough.min_by_key(|slice| free_space(slice)) {
                 Some(slice) => {
-                    slice.changed = true;
+                    slice.is_changed = true;
                     slice.endpoints.append(&mut unplaced);
                 }
                 None => self.create(&group, unplaced, outcome),
@@ -200,30 +204,30 @@ impl SliceOwner {
         }
         for slice in slices {
             if slice.endpoints.is_empty() {
-                let meta = &slice.slice.metadata;
+                let meta = &slice.stored.metadata;
                 outcome.write(self.writer.delete::<EndpointSlice>(slice.key, meta));
             } else {
-                self.write(slice, outcome);
+                self.patch_if_needed(slice, outcome);
             }
         }
     }
 
-    fn write(&self, planned: PlannedSlice<'_>, outcome: &mut Outcome) {
-        let meta = &planned.slice.metadata;
-        let labels = map_patch(meta.labels.as_ref(), &self.labels);
-        if !planned.changed && labels.is_none() {
+    fn patch_if_needed(&self, planned: PlannedSlice<'_>, outcome: &mut Outcome) {
+        let meta = &planned.stored.metadata;
+        let labels = merge_patch_for_map(meta.labels.as_ref(), &self.labels);
+        if !planned.is_changed && labels.is_none() {
             return;
         }
-        let mut metadata = at_this_version(meta);
+        let mut metadata = version_precondition(meta);
         metadata.extend(labels.map(|labels| ("labels".to_owned(), labels)));
         let mut patch = json!({ "metadata": metadata });
-        if planned.changed {
+        if planned.is_changed {
             patch["endpoints"] = json!(planned.endpoints);
         }
         outcome.write(self.writer.patch::<EndpointSlice>(planned.key, patch));
     }
 
-    fn create(&self, group: &Group, endpoints: Vec<Endpoint>, outcome: &mut Outcome) {
+    fn create(&self, group: &EndpointGroup, endpoints: Vec<Endpoint>, outcome: &mut Outcome) {
         let object: Value = json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use rand::RngCore;
 
-use super::{SliceOwner, is_live, labels_of, members, selector, services_of};
+use super::{SliceOwner, endpoint_labels, is_live, members, selector, services_selecting_pod};
 use crate::control::claim::owners;
 use crate::control::patches::controller_reference;
 use crate::control::{Controller, Outcome, ReconcileError};
@@ -16,7 +16,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:endpointslice-controller",
 };
 
-/// The controller of Services' EndpointSlices. It reconciles the keys of Services.
+/// The controller of Services' EndpointSlices. The keys that it reconciles are those of Services.
 #[derive(Debug, Default)]
 pub struct EndpointSlices;
 
@@ -28,7 +28,7 @@ impl Controller for EndpointSlices {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             Service::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX => services_of(change, cache),
+            Pod::PREFIX => services_selecting_pod(change, cache),
             // Another client may have changed or deleted the slice.
             EndpointSlice::PREFIX => owners::<Service>(change),
             _ => Vec::new(),
@@ -40,6 +40,7 @@ impl Controller for EndpointSlices {
     }
 
     /// If a Service's selector is removed, its slices are left unchanged. From then on the user manages the slices.
+    /// If the Service's type becomes `ExternalName`, its slices are deleted.
     fn reconcile(
         &self,
         cache: &Cache,
@@ -65,7 +66,7 @@ impl Controller for EndpointSlices {
             manager: "endpointslice-controller.k8s.io",
             service: key.clone(),
             owner: controller_reference("v1", "Service", &service.metadata),
-            labels: labels_of(service),
+            labels: endpoint_labels(service),
             required_families: families,
         };
         owner.sync(cache, groups, &mut outcome);

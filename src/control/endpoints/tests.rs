@@ -12,6 +12,7 @@ use crate::control::world::{World, key};
 use crate::control::{Controller, GarbageCollector};
 use crate::resource::cache::pods::is_ready;
 
+/// Creates a Service with port 80 that selects `app=web`. `spec` overrides parts of the Service's spec.
 fn create_service(world: &mut World, name: &str, spec: Value) {
     let mut full_spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
     json_patch::merge(&mut full_spec, &spec);
@@ -19,7 +20,7 @@ fn create_service(world: &mut World, name: &str, spec: Value) {
     world.create("services", json!({"metadata": meta, "spec": full_spec}));
 }
 
-/// A running pod with an address, and a port `http` at 8080.
+/// Creates a running pod with this address and a port 8080 named `http`. `spec` overrides parts of the pod's spec.
 fn create_pod(world: &mut World, name: &str, address: &str, spec: Value) {
     let port = json!({"name": "http", "containerPort": 8080});
     let mut full_spec = json!({"containers": [{"name": "c", "image": "i", "ports": [port]}]});
@@ -64,7 +65,7 @@ fn slices(world: &World) -> Vec<EndpointSlice> {
 
 /// `address:port` of every ready endpoint in slices.
 fn ready_endpoints(world: &World) -> Vec<String> {
-    let mut served = Vec::new();
+    let mut endpoints = Vec::new();
     for slice in slices(world) {
         let ports: Vec<_> = slice
             .ports
@@ -75,26 +76,27 @@ fn ready_endpoints(world: &World) -> Vec<String> {
         let is_ready = |e: &&Endpoint| e.conditions.as_ref().unwrap().ready == Some(true);
         for endpoint in slice.endpoints.iter().filter(is_ready) {
             let address = &endpoint.addresses[0];
-            served.extend(ports.iter().map(|port| format!("{address}:{port}")));
+            endpoints.extend(ports.iter().map(|port| format!("{address}:{port}")));
         }
     }
-    served.sort();
-    served
+    endpoints.sort();
+    endpoints
 }
 
+/// A Service's slices and Endpoints hold its pods' addresses and ports, and are deleted with the Service.
 #[test]
 fn endpointslice_for_pods_and_endpoints_for_pods() {
     let mut world = World::new();
     let ports = json!([{"name": "a", "port": 80, "targetPort": "http"}, {"name": "b", "port": 81, "targetPort": 81}]);
     create_service(&mut world, "web", json!({ "ports": ports }));
     create_pod(&mut world, "p1", "10.42.0.1", json!({}));
-    let other =
+    let containers =
         json!([{"name": "c", "image": "i", "ports": [{"name": "http", "containerPort": 9090}]}]);
     create_pod(
         &mut world,
         "p2",
         "10.42.0.2",
-        json!({"containers": other, "hostname": "h", "subdomain": "web"}),
+        json!({"containers": containers, "hostname": "h", "subdomain": "web"}),
     );
     settle(&mut world);
     let expected = [
@@ -107,7 +109,7 @@ fn endpointslice_for_pods_and_endpoints_for_pods() {
     let all = slices(&world);
     assert_eq!(all.len(), 2, "each port number should get its own slice");
     let labels = all[0].metadata.labels.as_ref().unwrap();
-    assert_eq!(labels[SERVICE_NAME], "web");
+    assert_eq!(labels[SERVICE_NAME_LABEL], "web");
     assert_eq!(labels["team"], "a");
     let mut endpoints = all.iter().flat_map(|slice| &slice.endpoints);
     let second = endpoints.find(|e| e.addresses == ["10.42.0.2"]).unwrap();
@@ -129,6 +131,7 @@ fn endpointslice_for_pods_and_endpoints_for_pods() {
     assert!(world.get("endpoints/default/web").is_none());
 }
 
+/// A Service without pods has one empty slice and empty Endpoints. Both are deleted with the Service.
 #[test]
 fn endpointslice_no_pods_and_endpoints_no_pods() {
     let mut world = World::new();
@@ -167,6 +170,7 @@ fn service_endpoints_follow_pods() {
     assert_eq!(steps, expected);
 }
 
+/// A pod is an endpoint only for those ports of the Service that the pod has.
 #[test]
 fn service_multiport() {
     let mut world = World::new();
@@ -194,6 +198,7 @@ fn conditions_follow_the_pod() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({}));
     create_pod(&mut world, "p", "10.42.0.1", json!({}));
+    // Returns `(ready, serving, terminating)` of the only endpoint.
     let conditions = |world: &World| {
         let all = slices(world);
         let endpoint = all.iter().flat_map(|slice| slice.endpoints.clone()).next();
@@ -223,11 +228,12 @@ fn conditions_follow_the_pod() {
     world.delete("pods/default/p", "Background");
     settle(&mut world);
     assert_eq!(conditions(&world), Some((false, true, true)));
-    world.end_pods();
+    world.remove_terminating_pods();
     settle(&mut world);
     assert_eq!(conditions(&world), None);
 }
 
+/// Hand-written Endpoints of a Service without a selector are copied into a slice, which follows their changes.
 #[test]
 fn endpointslice_mirroring() {
     let mut world = World::new();
@@ -242,7 +248,7 @@ fn endpointslice_mirroring() {
     settle(&mut world);
     assert_eq!(ready_endpoints(&world), ["192.0.2.1:5432"]);
     let labels = slices(&world)[0].metadata.labels.clone().unwrap();
-    assert_eq!(labels[SERVICE_NAME], "db");
+    assert_eq!(labels[SERVICE_NAME_LABEL], "db");
     world.patch(
         "endpoints/default/db",
         json!({"subsets": subset("192.0.2.2")}),
@@ -289,7 +295,7 @@ fn a_changed_pod_queues_services_that_select_its_current_or_previous_labels() {
     }
 }
 
-/// A Deployment of 1,000 pods is replaced, ten pods at a time. Each step writes only the slice of these pods.
+/// A Deployment of 1,000 pods is replaced, ten pods at a time. Each step writes only the slice of its ten pods.
 #[test]
 fn a_rollout_writes_few_slices() {
     let mut world = World::new();
@@ -311,7 +317,7 @@ fn a_rollout_writes_few_slices() {
             EndpointSlices.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
         let outcome = outcome.unwrap();
         writes += outcome.writes.len();
-        world.perform(&outcome);
+        world.apply_outcome(&outcome);
     }
     assert_eq!(ready_endpoints(&world).len(), 1_000);
     assert_eq!(writes, 100, "each step should write only one slice");
@@ -335,7 +341,7 @@ fn large_endpoints_are_written_less_often() {
         WholeEndpoints.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     let outcome = outcome.unwrap();
     assert!(outcome.writes.is_empty());
-    world.pass(outcome.requeue_after.unwrap());
+    world.advance_clock(outcome.requeue_after.unwrap());
     assert!(world.reconcile(&WholeEndpoints, &key("web")));
 }
 
@@ -387,12 +393,13 @@ fn too_many_labels_are_not_copied_to_slices() {
     );
     settle(&mut world);
     let labels = slices(&world)[0].metadata.labels.clone().unwrap();
+    // Only `SERVICE_NAME_LABEL`, `MANAGED_BY` and `HEADLESS` remain.
     assert_eq!(labels.len(), 3, "{labels:?}");
     assert!(labels.contains_key(HEADLESS));
 }
 
 #[test]
-fn the_ports_of_all_groups_of_a_service_are_limited() {
+fn the_total_number_of_ports_in_the_slices_of_a_service_is_limited() {
     let mut world = World::new();
     let port = |n: u16| json!({"name": format!("p{n}"), "port": n, "targetPort": "http"});
     let ports: Vec<Value> = (1..=1_000).map(port).collect();
@@ -404,5 +411,6 @@ fn the_ports_of_all_groups_of_a_service_are_limited() {
     }
     let outcome =
         EndpointSlices.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
+    // Each pod needs its own group of 1,000 ports, and all groups together may have 20,000 ports.
     assert_eq!(outcome.unwrap().writes.len(), 20);
 }

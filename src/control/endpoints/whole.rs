@@ -14,8 +14,10 @@ use k8s_openapi::api::core::v1::{
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::{is_live, labels_of, map_patch, members, selector, services_of};
-use crate::control::patches::{at_this_version, controller_reference};
+use super::{
+    endpoint_labels, is_live, members, merge_patch_for_map, selector, services_selecting_pod,
+};
+use crate::control::patches::{controller_reference, version_precondition};
 use crate::control::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_ready, is_terminating};
 use crate::resource::cache::{Cached, Change};
@@ -27,7 +29,7 @@ const WRITER: Writer = Writer {
 };
 /// The maximum number of addresses in one object, as in Kubernetes. The EndpointSlices still list all pods.
 const ADDRESSES_MAX: usize = 1_000;
-/// Annotation of an object whose addresses were truncated.
+/// This annotation marks an object whose list of addresses was truncated.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Annotation with the time at which the addresses were last written.
 const LAST_CHANGE_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
@@ -36,7 +38,8 @@ const UNTHROTTLED_ADDRESSES_MAX: usize = 100;
 /// Two writes of a larger object are separated by this delay per address, e.g. by 5 s for 1,000 addresses.
 const DELAY_PER_ADDRESS: SignedDuration = SignedDuration::from_millis(5);
 
-/// The controller of Endpoints. It reconciles the keys of Services; a Service and its Endpoints have the same name.
+/// The controller of Endpoints. The keys that it reconciles are those of Services; a Service and its Endpoints have the
+/// same name.
 #[derive(Debug, Default)]
 pub struct WholeEndpoints;
 
@@ -48,7 +51,7 @@ impl Controller for WholeEndpoints {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             Service::PREFIX | Endpoints::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX => services_of(change, cache),
+            Pod::PREFIX => services_selecting_pod(change, cache),
             _ => Vec::new(),
         }
     }
@@ -85,7 +88,7 @@ impl Controller for WholeEndpoints {
     }
 }
 
-/// The addresses, grouped by ports, and whether the list is complete.
+/// Groups the pods' addresses by their ports. The second result is false if a limit has excluded some addresses.
 fn subsets<'a>(
     service: &Service,
     pods: impl Iterator<Item = &'a Pod>,
@@ -96,27 +99,27 @@ fn subsets<'a>(
     let has_ports = spec.is_some_and(|spec| spec.ports.as_ref().is_some_and(|p| !p.is_empty()));
     let include_not_ready = members::publishes_not_ready(service);
     let mut groups: BTreeMap<members::TargetPorts, EndpointSubset> = BTreeMap::new();
-    let (mut count, mut has_all_groups) = (0, true);
+    let (mut address_count, mut has_all_groups) = (0, true);
     for pod in pods.filter(|pod| include_not_ready || !is_terminating(pod)) {
         let mut addresses = members::addresses(pod);
         let Some(address) = addresses.find(|address| address.contains(':') == is_ipv6) else {
             continue;
         };
-        let targets = members::target_ports(service, pod);
-        if has_ports && targets.iter().all(Option::is_none) {
+        let target_ports = members::target_ports(service, pod);
+        if has_ports && target_ports.iter().all(Option::is_none) {
             continue;
         }
-        if !members::has_room(&groups, &targets) {
+        if !members::can_add_to_group(&groups, &target_ports) {
             has_all_groups = false;
             continue;
         }
-        count += 1;
-        if count > ADDRESSES_MAX {
+        address_count += 1;
+        if address_count > ADDRESSES_MAX {
             break;
         }
         let subset = groups
-            .entry(targets)
-            .or_insert_with_key(|targets| empty_subset(service, targets));
+            .entry(target_ports)
+            .or_insert_with_key(|target_ports| empty_subset(service, target_ports));
         let list = if include_not_ready || is_ready(pod) {
             &mut subset.addresses
         } else {
@@ -129,13 +132,13 @@ fn subsets<'a>(
             target_ref: Some(members::reference(pod)),
         });
     }
-    let is_complete = has_all_groups && count <= ADDRESSES_MAX;
+    let is_complete = has_all_groups && address_count <= ADDRESSES_MAX;
     (groups.into_values().collect(), is_complete)
 }
 
 /// A subset with these target ports, and without addresses.
-fn empty_subset(service: &Service, targets: &[Option<i32>]) -> EndpointSubset {
-    let ports = members::ports(service, targets).into_iter();
+fn empty_subset(service: &Service, target_ports: &[Option<i32>]) -> EndpointSubset {
+    let ports = members::ports(service, target_ports).into_iter();
     let ports = ports.map(|port| EndpointPort {
         name: port.name.filter(|name| !name.is_empty()),
         port: port.port.unwrap_or(0),
@@ -154,7 +157,7 @@ pub(in crate::control) struct DesiredEndpoints<'a> {
     pub(in crate::control) key: &'a ObjectKey,
     pub(in crate::control) service: &'a Service,
     pub(in crate::control) subsets: Vec<EndpointSubset>,
-    /// Whether `subsets` has all addresses.
+    /// Whether `subsets` has all addresses of the Service, and was not truncated.
     pub(in crate::control) is_complete: bool,
     /// Labels in addition to the Service's own.
     pub(in crate::control) labels: BTreeMap<String, String>,
@@ -169,7 +172,7 @@ impl DesiredEndpoints<'_> {
         outcome: &mut Outcome,
     ) {
         let owner = controller_reference("v1", "Service", &self.service.metadata);
-        self.labels.extend(labels_of(self.service));
+        self.labels.extend(endpoint_labels(self.service));
         let Some(current) = cache.get::<Endpoints>(self.key) else {
             let metadata = json!({
                 "name": self.key.name,
@@ -186,18 +189,18 @@ impl DesiredEndpoints<'_> {
             return;
         };
         let meta = &current.metadata;
-        let changed = current.subsets.as_deref().unwrap_or_default() != self.subsets;
-        let labels = map_patch(meta.labels.as_ref(), &self.labels);
+        let subsets_differ = current.subsets.as_deref().unwrap_or_default() != self.subsets;
+        let labels = merge_patch_for_map(meta.labels.as_ref(), &self.labels);
         let owners = meta.owner_references.as_deref().unwrap_or_default();
         let is_owned = owners.iter().any(|other| other.uid == owner.uid);
-        if !is_live(&**current) || !changed && labels.is_none() && is_owned {
+        if !is_live(&**current) || !subsets_differ && labels.is_none() && is_owned {
             return;
         }
         if let Some(wait) = remaining_delay(current, now) {
             outcome.requeue_within(wait);
             return;
         }
-        let mut metadata = at_this_version(meta);
+        let mut metadata = version_precondition(meta);
         metadata.insert("annotations".into(), self.annotations(now));
         metadata.extend(labels.map(|labels| ("labels".to_owned(), labels)));
         if !is_owned {
@@ -213,14 +216,14 @@ impl DesiredEndpoints<'_> {
     }
 }
 
-/// How long a large object must still wait for its next write.
+/// How long a large object must still wait for its next write. `None` if the object may be written now.
 fn remaining_delay(current: &Endpoints, now: Timestamp) -> Option<Duration> {
     let subsets = current.subsets.iter().flatten();
-    let count = |list: &Option<Vec<EndpointAddress>>| list.as_ref().map_or(0, Vec::len);
-    let size: usize = subsets
-        .map(|subset| count(&subset.addresses) + count(&subset.not_ready_addresses))
+    let length = |list: &Option<Vec<EndpointAddress>>| list.as_ref().map_or(0, Vec::len);
+    let address_count: usize = subsets
+        .map(|subset| length(&subset.addresses) + length(&subset.not_ready_addresses))
         .sum();
-    if size <= UNTHROTTLED_ADDRESSES_MAX {
+    if address_count <= UNTHROTTLED_ADDRESSES_MAX {
         return None;
     }
     let last_write = current
@@ -229,7 +232,7 @@ fn remaining_delay(current: &Endpoints, now: Timestamp) -> Option<Duration> {
         .as_ref()?
         .get(LAST_CHANGE_TIME)?;
     let last_write: Timestamp = last_write.parse().ok()?;
-    let delay = DELAY_PER_ADDRESS * i32::try_from(size).unwrap_or(i32::MAX);
+    let delay = DELAY_PER_ADDRESS * i32::try_from(address_count).unwrap_or(i32::MAX);
     // If a client wrote a time in the future by mistake, treat that time as now.
     let elapsed = now.duration_since(last_write).max(SignedDuration::ZERO);
     let remaining = Duration::try_from(delay - elapsed).ok()?;

@@ -1,4 +1,4 @@
-//! Garbage collection by owner references: background, foreground and orphan, as `propagationPolicy` asks.
+//! Garbage collection by owner references, for each `propagationPolicy`: `Background`, `Foreground` and `Orphan`.
 //!
 //! There is one controller per kind. It checks each object of its kind in two roles. As a dependent: do the object's
 //! owners still exist? As an owner: can the object's finalizer be removed? A dependent is deleted only by the
@@ -16,13 +16,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use rand::RngCore;
 
 use super::kinds::{
-    Owner, any_dependent, any_waiting_dependent, custom_owners, has_finalizer, is_cluster_scoped,
-    owner,
+    OwnerState, any_dependent, any_dependent_in_foreground_deletion, custom_owner_keys,
+    has_finalizer, is_cluster_scoped, owner_state,
 };
-use super::patches::{set_owners, without_finalizers};
-use super::{Controller, Outcome, ReconcileError, next_keys};
+use super::patches::{owners_patch, remove_finalizers_patch};
+use super::{Controller, Outcome, ReconcileError, first_batch};
 use crate::resource::cache::{Cached, Change, CustomObject};
-use crate::resource::plan::{FOREGROUND, ORPHAN};
+use crate::resource::plan::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
@@ -56,7 +56,11 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
             keys.push(change.key.clone());
         }
         if T::PREFIX == CustomObject::PREFIX {
-            keys.extend(custom_owners(cache, &change.key.namespace, &change.owners));
+            keys.extend(custom_owner_keys(
+                cache,
+                &change.key.namespace,
+                &change.owners,
+            ));
             return keys;
         }
         let namespace = if is_cluster_scoped(T::KIND) {
@@ -69,15 +73,16 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         keys
     }
 
-    /// Returns the changed object's UID if its deletion has progressed and it has dependents of kind `T`. Other changes
-    /// of an owner do not affect its dependents.
-    fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
+    /// Returns the changed object's UID if the object has dependents of kind `T` and its deletion has progressed: the
+    /// deletion began, a finalizer changed, or the object is gone. Other changes of an owner do not affect its
+    /// dependents.
+    fn changed_owner_id(&self, change: &Change, cache: &Cache) -> Option<String> {
         let has_dependents = || cache.owned_keys::<T>(&change.uid, None).next().is_some();
         (change.deletion_progressed && has_dependents()).then(|| change.uid.clone())
     }
 
     fn dependents(&self, uid: &str, cache: &Cache, last: Option<&ObjectKey>) -> Vec<ObjectKey> {
-        next_keys(cache.owned_keys::<T>(uid, last))
+        first_batch(cache.owned_keys::<T>(uid, last))
     }
 
     fn prefix(&self) -> &'static str {
@@ -97,39 +102,39 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         };
         let meta = object.meta();
         if meta.deletion_timestamp.is_some() {
-            finalize_owner::<T>(cache, key, meta, &mut outcome);
+            remove_owner_finalizer::<T>(cache, key, meta, &mut outcome);
         }
         if outcome.writes.is_empty() {
-            collect_dependent::<T>(cache, key, meta, &mut outcome);
+            delete_or_detach_dependent::<T>(cache, key, meta, &mut outcome);
         }
         Ok(outcome)
     }
 }
 
 /// Removes an owner's `orphan` or `foregroundDeletion` finalizer once the owner has no dependents left to wait for.
-fn finalize_owner<T: Cached>(
+fn remove_owner_finalizer<T: Cached>(
     cache: &Cache,
     key: &ObjectKey,
     meta: &ObjectMeta,
     outcome: &mut Outcome,
 ) {
     let uid = meta.uid.as_deref().unwrap_or_default();
-    let can_finalize = if has_finalizer(meta, ORPHAN) {
+    let can_finalize = if has_finalizer(meta, ORPHAN_FINALIZER) {
         !any_dependent(cache, uid, &|_| true)
     } else {
         let blocks = |r: &OwnerReference| r.block_owner_deletion == Some(true);
-        has_finalizer(meta, FOREGROUND) && !any_dependent(cache, uid, &blocks)
+        has_finalizer(meta, FOREGROUND_FINALIZER) && !any_dependent(cache, uid, &blocks)
     };
     if !can_finalize {
         return;
     }
-    let patch = without_finalizers(meta, &[ORPHAN, FOREGROUND]);
+    let patch = remove_finalizers_patch(meta, &[ORPHAN_FINALIZER, FOREGROUND_FINALIZER]);
     outcome.write(WRITER.patch::<T>(key, patch));
 }
 
 /// Deletes an object if each of its owners is gone or is being deleted in the foreground. Otherwise, removes the
 /// object's references to all owners that are gone, are being deleted in the foreground, or are orphaning it.
-fn collect_dependent<T: Cached>(
+fn delete_or_detach_dependent<T: Cached>(
     cache: &Cache,
     key: &ObjectKey,
     meta: &ObjectMeta,
@@ -141,29 +146,37 @@ fn collect_dependent<T: Cached>(
     }
     let owners: Vec<_> = references
         .iter()
-        .map(|r| (r, owner(cache, &key.namespace, r)))
+        .map(|r| (r, owner_state(cache, &key.namespace, r)))
         .collect();
-    let keeps_dependent = |state: &Owner| matches!(state, Owner::Present | Owner::Orphaning);
+    let keeps_dependent =
+        |state: &OwnerState| matches!(state, OwnerState::Present | OwnerState::Orphaning);
     if owners.iter().any(|(_, state)| keeps_dependent(state)) {
-        let present = owners.iter().filter(|(_, state)| *state == Owner::Present);
+        let present = owners
+            .iter()
+            .filter(|(_, state)| *state == OwnerState::Present);
         let present: Vec<_> = present.map(|(r, _)| (*r).clone()).collect();
         if present.len() < references.len() {
-            outcome.write(WRITER.patch::<T>(key, set_owners(meta, &present)));
+            outcome.write(WRITER.patch::<T>(key, owners_patch(meta, &present)));
         }
         return;
     }
     // As in Kubernetes, an object that is already being deleted is not deleted again. A second deletion could add a
-    // finalizer, `finalize_owner` would remove that finalizer, and the two steps would repeat forever.
+    // finalizer, `remove_owner_finalizer` would remove that finalizer, and the two steps would repeat forever.
     if meta.deletion_timestamp.is_some() {
         return;
     }
     let uid = meta.uid.as_deref().unwrap_or_default();
-    let is_awaited = owners.iter().any(|(_, state)| *state == Owner::Waiting);
-    let foreground = is_awaited && any_dependent(cache, uid, &|_| true);
-    let mut blocking = references
+    let has_waiting_owner = owners
+        .iter()
+        .any(|(_, state)| *state == OwnerState::DeletingDependents);
+    let is_foreground = has_waiting_owner && any_dependent(cache, uid, &|_| true);
+    let mut blocking_references = references
         .iter()
         .filter(|r| r.block_owner_deletion == Some(true));
-    if foreground && blocking.next().is_some() && any_waiting_dependent(cache, uid) {
+    if is_foreground
+        && blocking_references.next().is_some()
+        && any_dependent_in_foreground_deletion(cache, uid)
+    {
         // The owner references may form a cycle, in which each object would wait for the next object forever. To break
         // the cycle, this object stops blocking the deletion of its owners.
         let unblock = |r: &OwnerReference| OwnerReference {
@@ -171,10 +184,10 @@ fn collect_dependent<T: Cached>(
             ..r.clone()
         };
         let references: Vec<_> = references.iter().map(unblock).collect();
-        outcome.write(WRITER.patch::<T>(key, set_owners(meta, &references)));
+        outcome.write(WRITER.patch::<T>(key, owners_patch(meta, &references)));
         return;
     }
-    let policy = if foreground {
+    let policy = if is_foreground {
         "Foreground"
     } else {
         "Background"

@@ -28,7 +28,7 @@ fn world_with_node() -> World {
     world
 }
 
-/// A Deployment of two running pods.
+/// A world with a Deployment of two running pods.
 fn world() -> World {
     let mut world = world_with_node();
     let spec = json!({
@@ -67,7 +67,7 @@ fn gc_background_deployment() {
         2,
         "the pods should still be terminating"
     );
-    world.end_pods();
+    world.remove_terminating_pods();
     settle(&mut world);
     assert!(world.names::<Pod>().is_empty());
 }
@@ -85,7 +85,7 @@ fn foreground_deletion_removes_the_owner_last() {
             .iter()
             .all(|(_, pod)| pod.metadata.deletion_timestamp.is_some())
     );
-    world.end_pods();
+    world.remove_terminating_pods();
     settle(&mut world);
     assert!(world.names::<ReplicaSet>().is_empty());
     assert!(world.names::<Deployment>().is_empty());
@@ -106,8 +106,8 @@ fn gc_orphan_deployment() {
     assert_eq!(world.pods().len(), 2);
 }
 
-/// ReplicationControllers with two running pods each.
-fn world_with_controllers(names: &[&str]) -> World {
+/// A world with ReplicationControllers that have two running pods each.
+fn world_with_replication_controllers(names: &[&str]) -> World {
     let mut world = world_with_node();
     for name in names {
         let template = template(&json!({"app": name}), "web:1");
@@ -129,10 +129,11 @@ fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
+/// Deleting a ReplicationController deletes its pods, both in the background and in the foreground.
 #[test]
 fn gc_background_rc_and_gc_foreground_rc() {
     for policy in ["Background", "Foreground"] {
-        let mut world = world_with_controllers(&["a"]);
+        let mut world = world_with_replication_controllers(&["a"]);
         world.delete("replicationcontrollers/default/a", policy);
         settle(&mut world);
         assert!(world.pods().iter().all(|(_, pod)| is_terminating(pod)));
@@ -142,15 +143,16 @@ fn gc_background_rc_and_gc_foreground_rc() {
             remaining_owners,
             "a foreground deletion keeps the owner until its pods are gone"
         );
-        world.end_pods();
+        world.remove_terminating_pods();
         settle(&mut world);
         assert!(world.pods().is_empty() && world.names::<ReplicationController>().is_empty());
     }
 }
 
+/// The pods of a ReplicationController stay if it is deleted with the policy `Orphan`.
 #[test]
 fn gc_orphan_rc() {
-    let mut world = world_with_controllers(&["a"]);
+    let mut world = world_with_replication_controllers(&["a"]);
     world.delete("replicationcontrollers/default/a", "Orphan");
     settle(&mut world);
     assert!(world.names::<ReplicationController>().is_empty());
@@ -158,9 +160,10 @@ fn gc_orphan_rc() {
     assert!(!world.pods().iter().any(|(_, pod)| is_terminating(pod)));
 }
 
+/// A pod with two owners stays if only one owner is deleted.
 #[test]
 fn gc_second_owner() {
-    let mut world = world_with_controllers(&["a", "b"]);
+    let mut world = world_with_replication_controllers(&["a", "b"]);
     let uid = world.get("replicationcontrollers/default/b").unwrap()["metadata"]["uid"].clone();
     let shared = world
         .names::<Pod>()
@@ -175,7 +178,7 @@ fn gc_second_owner() {
     world.patch(&path, json!({"metadata": {"ownerReferences": owners}}));
     world.delete("replicationcontrollers/default/a", "Foreground");
     settle(&mut world);
-    world.end_pods();
+    world.remove_terminating_pods();
     settle(&mut world);
     assert_eq!(world.names::<ReplicationController>(), ["b"]);
     let remaining = world.pods();
@@ -196,9 +199,9 @@ fn gc_owner_cycle() {
             world.create("pods", json!({"metadata": meta, "spec": spec}))
         });
         for (index, name) in names.iter().enumerate() {
-            let owner = (index + 2) % 3;
+            let previous = (index + 2) % 3;
             let owner = json!([{
-                "apiVersion": "v1", "kind": "Pod", "name": names[owner], "uid": uids[owner],
+                "apiVersion": "v1", "kind": "Pod", "name": names[previous], "uid": uids[previous],
                 "controller": true, "blockOwnerDeletion": true,
             }]);
             world.patch(
@@ -215,17 +218,20 @@ fn gc_owner_cycle() {
 #[test]
 fn a_dependent_stays_while_one_owner_exists_and_loses_references_to_deleted_owners() {
     let mut world = World::new();
-    let alive = world.create("configmaps", config_map("alive", &json!([])));
-    let dead = world.create("configmaps", config_map("dead", &json!([])));
-    let both = json!([reference("alive", &alive), reference("dead", &dead)]);
+    let alive_uid = world.create("configmaps", config_map("alive", &json!([])));
+    let dead_uid = world.create("configmaps", config_map("dead", &json!([])));
+    let both = json!([reference("alive", &alive_uid), reference("dead", &dead_uid)]);
     world.create("configmaps", config_map("shared", &both));
     world.create(
         "configmaps",
-        config_map("lost", &json!([reference("dead", &dead)])),
+        config_map("only-dead-owner", &json!([reference("dead", &dead_uid)])),
     );
     world.create(
         "configmaps",
-        config_map("renamed", &json!([reference("alive", "another-uid")])),
+        config_map(
+            "wrong-owner-uid",
+            &json!([reference("alive", "another-uid")]),
+        ),
     );
     world.delete("configmaps/default/dead", "Background");
     settle(&mut world);
@@ -233,7 +239,7 @@ fn a_dependent_stays_while_one_owner_exists_and_loses_references_to_deleted_owne
     let shared = world.get("configmaps/default/shared").unwrap();
     assert_eq!(
         shared["metadata"]["ownerReferences"],
-        json!([reference("alive", &alive)])
+        json!([reference("alive", &alive_uid)])
     );
 }
 
@@ -300,7 +306,7 @@ fn namespace_delete_pods_and_namespace_delete_services() {
     world.delete("namespaces//mine", "Background");
     for _ in 0..2 {
         settle(&mut world);
-        world.end_pods();
+        world.remove_terminating_pods();
     }
     settle(&mut world);
     assert!(world.get("namespaces//mine").is_none());
@@ -334,16 +340,19 @@ fn a_change_queues_the_object_and_its_owners_and_a_deletion_queues_its_dependent
     let collector = super::GarbageCollector::<Partial<ConfigMap>>::default();
     let expected = ["owner", "grandparent"].map(|name| ObjectKey::new("default", name));
     assert_eq!(collector.keys_for(&change, &world.cache), expected);
-    assert_eq!(collector.owner(&change, &world.cache), None);
+    assert_eq!(collector.changed_owner_id(&change, &world.cache), None);
     change.is_deleted_or_deleting = true;
-    assert_eq!(collector.owner(&change, &world.cache), None);
+    assert_eq!(collector.changed_owner_id(&change, &world.cache), None);
     change.deletion_progressed = true;
     assert_eq!(collector.keys_for(&change, &world.cache), expected);
-    assert_eq!(collector.owner(&change, &world.cache), Some(owner.clone()));
+    assert_eq!(
+        collector.changed_owner_id(&change, &world.cache),
+        Some(owner.clone())
+    );
     let dependents = collector.dependents(&owner, &world.cache, None);
     assert_eq!(dependents, [ObjectKey::new("default", "a")]);
     change.uid = "uid-without-dependents".into();
-    assert_eq!(collector.owner(&change, &world.cache), None);
+    assert_eq!(collector.changed_owner_id(&change, &world.cache), None);
 }
 
 /// Batches are needed: finding 90,000 dependents in a single search blocked the leader for more than a second.
@@ -359,7 +368,7 @@ fn dependents_are_found_in_batches() {
     let (mut found, mut batch_sizes) = (Vec::new(), Vec::new());
     while batch_sizes
         .last()
-        .is_none_or(|part| *part == DEPENDENTS_MAX)
+        .is_none_or(|size| *size == DEPENDENTS_MAX)
     {
         let batch = collector.dependents(&owner, &world.cache, found.last());
         batch_sizes.push(batch.len());
@@ -371,11 +380,11 @@ fn dependents_are_found_in_batches() {
 }
 
 /// `a` owns `b`, and `b` owns `c`. `b` blocks the deletion of `a`, but `c` does not block the deletion of `b`.
-/// Another program's finalizer keeps `b` and `c`.
+/// A finalizer of another program delays the deletion of `b` and `c`.
 #[test]
 fn terminating_object_with_other_finalizers_is_left_alone() {
     let mut world = World::new();
-    let mut add = |name: &str, owner: Option<(&str, &str)>, blocks: bool| {
+    let mut create = |name: &str, owner: Option<(&str, &str)>, blocks: bool| {
         let mut owners = json!([]);
         if let Some((name, uid)) = owner {
             owners = json!([reference(name, uid)]);
@@ -387,9 +396,9 @@ fn terminating_object_with_other_finalizers_is_left_alone() {
         }
         world.create("configmaps", object)
     };
-    let a = add("a", None, false);
-    let b = add("b", Some(("a", &a)), true);
-    add("c", Some(("b", &b)), false);
+    let a = create("a", None, false);
+    let b = create("b", Some(("a", &a)), true);
+    create("c", Some(("b", &b)), false);
     world.delete("configmaps/default/a", "Foreground");
     settle(&mut world);
     assert_eq!(world.names::<Partial<ConfigMap>>(), ["a", "b", "c"]);

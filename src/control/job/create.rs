@@ -1,4 +1,4 @@
-//! Decides how many pods a Job runs now, and creates them.
+//! Decides how many pods a Job should run now, and creates or deletes pods to reach that number.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::policy::{ended_at, was_disrupted};
-use super::tally::{INDEX, INDEX_FAILURES, Tally, failures_before, index_of};
+use super::tally::{COMPLETION_INDEX, INDEX_FAILURES, Tally, failures_before, index_of};
 use super::{JobSync, OwnedPod, TRACKING_FINALIZER};
 use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
 use crate::resource::Deletion;
 use crate::resource::cache::pods::{has_left_nothing_on_node, is_terminated, phase};
-use crate::resource::schema::json::{ensure_object, items};
+use crate::resource::schema::json::{ensure_object, items_mut};
 
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
@@ -38,16 +38,16 @@ impl JobSync<'_> {
         let parallelism = self.spec.parallelism.unwrap_or(1);
         let desired = match self.spec.completions {
             // After the first success, the running pods may finish, but no new pods are created.
-            None if tally.all_succeeded > 0 => active.len(),
+            None if tally.total_succeeded > 0 => active.len(),
             None => usize::try_from(parallelism).unwrap_or_default(),
             Some(completions) => {
-                let remaining = parallelism.min(completions - tally.all_succeeded);
+                let remaining = parallelism.min(completions - tally.total_succeeded);
                 usize::try_from(remaining).unwrap_or_default()
             }
         };
-        let surplus = self.surplus(&active, tally, desired);
-        if !surplus.is_empty() {
-            for (key, pod) in surplus.into_iter().take(BURST_PODS_MAX) {
+        let surplus_pods = self.surplus_pods(&active, tally, desired);
+        if !surplus_pods.is_empty() {
+            for (key, pod) in surplus_pods.into_iter().take(BURST_PODS_MAX) {
                 control.delete(key, pod, Deletion::default(), outcome);
             }
             return;
@@ -79,29 +79,32 @@ impl JobSync<'_> {
     }
 
     /// The pods to delete: pods beyond the `desired` number, and pods whose index is a duplicate or no longer needed.
-    fn surplus<'p>(
+    fn surplus_pods<'p>(
         &self,
         active: &[OwnedPod<'p>],
         tally: &Tally<'_>,
         desired: usize,
     ) -> Vec<OwnedPod<'p>> {
         let mut sorted = active.to_vec();
+        // The number of replicas on a pod's node does not matter for a Job, so it is 0 for every pod.
         sorted.sort_by(|a, b| deletion_order((a.1, 0), (b.1, 0)));
-        let (mut surplus, mut candidates) = (Vec::new(), sorted);
+        let (mut surplus_pods, mut candidates) = (Vec::new(), sorted);
         if self.is_indexed() {
-            let mut seen = BTreeSet::new();
-            // The last pod in deletion order is the most useful one, so it keeps the index.
+            let mut seen_indexes = BTreeSet::new();
+            // If several pods have the same index, keep the most useful pod, which is the last in deletion order.
             candidates.reverse();
             let keeps_index = |(_, pod): &OwnedPod<'_>| {
                 let index = index_of(pod).filter(|index| self.has_index(*index));
-                index.is_some_and(|index| !tally.completed.contains(index) && seen.insert(index))
+                index.is_some_and(|index| {
+                    !tally.completed_indexes.contains(index) && seen_indexes.insert(index)
+                })
             };
-            (candidates, surplus) = candidates.into_iter().partition(keeps_index);
+            (candidates, surplus_pods) = candidates.into_iter().partition(keeps_index);
             candidates.reverse();
         }
         candidates.truncate(candidates.len().saturating_sub(desired));
-        surplus.extend(candidates);
-        surplus
+        surplus_pods.extend(candidates);
+        surplus_pods
     }
 
     /// Creates pods for the lowest unfinished indexes that have no pod.
@@ -113,8 +116,8 @@ impl JobSync<'_> {
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
     ) {
-        let per_index = self.spec.backoff_limit_per_index.is_some();
-        let backoff = if per_index {
+        let has_limit_per_index = self.spec.backoff_limit_per_index.is_some();
+        let backoff = if has_limit_per_index {
             Duration::ZERO
         } else {
             self.remaining_backoff()
@@ -122,33 +125,37 @@ impl JobSync<'_> {
         if !backoff.is_zero() {
             return outcome.requeue_within(backoff);
         }
-        let busy = self
+        let indexes_with_pod = self
             .active()
             .chain(self.terminating().filter(|_| waits_for_terminating));
-        let busy: BTreeSet<i32> = busy.filter_map(|(_, pod)| index_of(pod)).collect();
-        let end = self.spec.completions.unwrap_or_default();
-        // Skip whole intervals, because a status may list two billion failed indexes.
-        let finished = tally.completed.union(&tally.failed_indexes);
-        let pending = finished.missing(end).filter(|index| !busy.contains(index));
+        let indexes_with_pod: BTreeSet<i32> = indexes_with_pod
+            .filter_map(|(_, pod)| index_of(pod))
+            .collect();
+        let completions = self.spec.completions.unwrap_or_default();
+        // `missing` skips whole intervals of finished indexes, because a status may list two billion failed indexes.
+        let finished = tally.completed_indexes.union(&tally.failed_indexes);
+        let pending = finished
+            .missing(completions)
+            .filter(|index| !indexes_with_pod.contains(index));
         for index in pending.take(missing) {
             if control.is_full() {
                 return;
             }
-            let previous = tally.to_replace.get(&index);
-            if let Some(previous) = previous {
-                let backoff = backoff_after(previous.pod_entry.1, previous.failures, self.now);
+            let failed_pod = tally.to_replace.get(&index);
+            if let Some(failed_pod) = failed_pod {
+                let backoff = backoff_after(failed_pod.pod_entry.1, failed_pod.failures, self.now);
                 if !backoff.is_zero() {
                     outcome.requeue_within(backoff);
                     continue;
                 }
             }
-            let failures = per_index.then(|| {
-                // A pod that is still terminating is replaced too, and hands on its index's failures.
+            let failures = has_limit_per_index.then(|| {
+                // The new pod may replace a pod that is still terminating. It then inherits that pod's failure count.
                 let terminating = self
                     .terminating()
                     .filter(|(_, pod)| index_of(pod) == Some(index));
                 let inherited = terminating.map(|(_, pod)| failures_before(pod));
-                let counted = previous.map(|previous| previous.failures);
+                let counted = failed_pod.map(|failed_pod| failed_pod.failures);
                 inherited.chain(counted).max().unwrap_or(0)
             });
             let pod = self.indexed_pod(index, failures, control);
@@ -162,22 +169,22 @@ impl JobSync<'_> {
         failures: Option<i32>,
         control: &mut PodControl<'_>,
     ) -> Value {
-        let host = format!("{}-{index}", self.key.name);
-        let prefix = format!("{host}-");
+        let hostname = format!("{}-{index}", self.key.name);
+        let prefix = format!("{hostname}-");
         let name = control.unused_name(self.cache, &prefix);
         let mut pod = with_tracking_finalizer(control.pod(Some(&self.spec.template), &name));
         let metadata = &mut pod["metadata"];
         metadata["generateName"] = prefix.into();
-        ensure_object(metadata, "labels")[INDEX] = json!(index.to_string());
+        ensure_object(metadata, "labels")[COMPLETION_INDEX] = json!(index.to_string());
         let annotations = ensure_object(metadata, "annotations");
-        annotations[INDEX] = json!(index.to_string());
+        annotations[COMPLETION_INDEX] = json!(index.to_string());
         if let Some(failures) = failures {
             annotations[INDEX_FAILURES] = json!(failures.to_string());
         }
         let spec = &mut pod["spec"];
-        spec["hostname"] = host.into();
+        spec["hostname"] = hostname.into();
         for list in ["initContainers", "containers"] {
-            for container in items(spec, list) {
+            for container in items_mut(spec, list) {
                 let env = &mut container["env"];
                 let variables = env.as_array().into_iter().flatten();
                 let is_set = variables
@@ -186,7 +193,7 @@ impl JobSync<'_> {
                 if is_set {
                     continue;
                 }
-                let path = format!("metadata.annotations['{INDEX}']");
+                let path = format!("metadata.annotations['{COMPLETION_INDEX}']");
                 let variable =
                     json!({"name": INDEX_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": path}}});
                 match env.as_array_mut() {
@@ -198,7 +205,8 @@ impl JobSync<'_> {
         pod
     }
 
-    /// How long to wait before creating pods, because the most recent pods failed. Deleted pods cause no back-off.
+    /// How long to wait before creating pods, after the most recent pods have failed. A disrupted pod (deleted, evicted
+    /// or lost) causes no back-off, unless the pod failed before any of its containers was created.
     fn remaining_backoff(&self) -> Duration {
         let ended = self.pods.iter().filter(|(_, pod)| is_terminated(pod));
         let mut ended: Vec<(Timestamp, &Pod)> =
@@ -216,7 +224,7 @@ impl JobSync<'_> {
     }
 }
 
-/// The variable with a pod's completion index.
+/// The environment variable that holds a pod's completion index.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 /// The remaining back-off, counted from the end of `pod`. `failures` is the number of consecutive failures.

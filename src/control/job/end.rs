@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::ContainerStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::tally::Tally;
-use super::{JobSync, condition};
+use super::{JobSync, new_condition};
 use crate::control::pod_control::PodControl;
 use crate::control::{Level, Outcome};
 use crate::resource::Request;
@@ -43,15 +43,16 @@ impl JobResult {
     }
 
     /// Reads the result that an existing condition records.
-    fn of(condition: &JobCondition, failed: bool) -> Self {
+    fn from_condition(condition: &JobCondition) -> Self {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         Self {
-            failed,
+            failed: condition.type_ == "FailureTarget",
             reason: text(&condition.reason),
             message: text(&condition.message),
         }
     }
 
+    /// The type of the condition that records this result until the Job's remaining pods have stopped.
     fn interim_condition(&self) -> &'static str {
         if self.failed {
             "FailureTarget"
@@ -64,14 +65,9 @@ impl JobResult {
 impl JobSync<'_> {
     /// The Job's result, if it is decided. Once a condition records a result, the result never changes.
     pub(super) fn result(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<JobResult> {
-        let recorded = self
-            .condition("FailureTarget")
-            .map(|c| JobResult::of(c, true));
-        let recorded = recorded.or_else(|| {
-            let condition = self.condition("SuccessCriteriaMet")?;
-            Some(JobResult::of(condition, false))
-        });
-        recorded
+        self.condition("FailureTarget")
+            .or_else(|| self.condition("SuccessCriteriaMet"))
+            .map(JobResult::from_condition)
             .or_else(|| self.failure(tally, outcome))
             .or_else(|| self.success(tally))
     }
@@ -80,7 +76,7 @@ impl JobSync<'_> {
         if let Some(message) = &tally.failure_message {
             return Some(JobResult::failed("PodFailurePolicy", message));
         }
-        if tally.all_failed > self.backoff_limit() || self.is_restarted_too_often() {
+        if tally.total_failed > self.backoff_limit() || self.is_restarted_too_often() {
             let message = "Job has reached the specified backoff limit";
             return Some(JobResult::failed("BackoffLimitExceeded", message));
         }
@@ -98,7 +94,7 @@ impl JobSync<'_> {
             return Some(JobResult::failed("MaxFailedIndexesExceeded", message));
         }
         let completions = usize::try_from(self.spec.completions?).unwrap_or_default();
-        (failed > 0 && failed + tally.completed.len() >= completions)
+        (failed > 0 && failed + tally.completed_indexes.len() >= completions)
             .then(|| JobResult::failed("FailedIndexes", "Job has failed indexes"))
     }
 
@@ -110,16 +106,16 @@ impl JobSync<'_> {
 
     /// Whether the container restarts of the active pods have reached `backoffLimit` (`restartPolicy: OnFailure` only).
     fn is_restarted_too_often(&self) -> bool {
-        let pod = self.spec.template.spec.as_ref();
-        if pod.and_then(|pod| pod.restart_policy.as_deref()) != Some("OnFailure") {
+        let pod_spec = self.spec.template.spec.as_ref();
+        if pod_spec.and_then(|spec| spec.restart_policy.as_deref()) != Some("OnFailure") {
             return false;
         }
         let restarts = |statuses: &Option<Vec<ContainerStatus>>| -> i64 {
             let statuses = statuses.iter().flatten();
             statuses.map(|status| i64::from(status.restart_count)).sum()
         };
-        let pods = self.active().filter_map(|(_, pod)| pod.status.as_ref());
-        let total: i64 = pods
+        let pod_statuses = self.active().filter_map(|(_, pod)| pod.status.as_ref());
+        let total: i64 = pod_statuses
             .map(|s| restarts(&s.init_container_statuses) + restarts(&s.container_statuses))
             .sum();
         total > 0 && total >= i64::from(self.backoff_limit())
@@ -153,18 +149,18 @@ impl JobSync<'_> {
         let rules = policy.into_iter().flat_map(|policy| &policy.rules);
         if let Some(index) = rules
             .into_iter()
-            .position(|rule| is_met(rule, &tally.completed))
+            .position(|rule| is_met(rule, &tally.completed_indexes))
         {
             let message = format!("Matched rules at index {index}");
             return Some(JobResult::succeeded("SuccessPolicy", &message));
         }
-        let has_enough = match self.spec.completions {
-            Some(completions) => tally.all_succeeded >= completions,
+        let has_enough_successes = match self.spec.completions {
+            Some(completions) => tally.total_succeeded >= completions,
             // Without `completions`, one success is enough, but the Job waits for the other pods to end.
-            None => tally.all_succeeded > 0 && self.active().next().is_none(),
+            None => tally.total_succeeded > 0 && self.active().next().is_none(),
         };
         let message = "Reached expected number of succeeded pods";
-        has_enough.then(|| JobResult::succeeded("CompletionsReached", message))
+        has_enough_successes.then(|| JobResult::succeeded("CompletionsReached", message))
     }
 
     /// Records the result in the status. If all pods have ended and are counted, also marks the Job as finished, and
@@ -177,8 +173,8 @@ impl JobSync<'_> {
         control: &mut PodControl<'_>,
     ) -> Option<Request> {
         let conditions = status.conditions.get_or_insert_default();
-        let mut add = |kind: &str| {
-            conditions.push(condition(
+        let mut add_condition = |kind: &str| {
+            conditions.push(new_condition(
                 kind,
                 "True",
                 &result.reason,
@@ -187,32 +183,34 @@ impl JobSync<'_> {
             ));
         };
         if self.condition(result.interim_condition()).is_none() {
-            add(result.interim_condition());
+            add_condition(result.interim_condition());
         }
         let has_running_pods =
             self.active().next().is_some() || self.terminating().next().is_some();
-        if has_running_pods || !tally.is_settled() {
+        if has_running_pods || !tally.counts_all_ended_pods() {
             return None;
         }
         if result.failed {
-            add("Failed");
+            add_condition("Failed");
             return Some(control.event(Level::Warning, &result.reason, &result.message));
         }
-        add("Complete");
+        add_condition("Complete");
         status.completion_time = Some(Time(whole_second(self.now)));
         Some(control.event(Level::Normal, "Completed", "Job completed"))
     }
 }
 
-fn is_met(rule: &SuccessPolicyRule, completed: &Indexes) -> bool {
+fn is_met(rule: &SuccessPolicyRule, completed_indexes: &Indexes) -> bool {
     let required = rule.succeeded_indexes.as_deref().map(Indexes::parse);
     let count = rule
         .succeeded_count
         .and_then(|count| usize::try_from(count).ok());
     match required {
-        // Validation rejects such a rule.
+        // Validation rejects a rule whose indexes cannot be parsed.
         Some(Err(_)) => false,
-        Some(Ok(required)) => completed.count_common(&required) >= count.unwrap_or(required.len()),
-        None => count.is_some_and(|count| completed.len() >= count),
+        Some(Ok(required)) => {
+            completed_indexes.count_common(&required) >= count.unwrap_or(required.len())
+        }
+        None => count.is_some_and(|count| completed_indexes.len() >= count),
     }
 }

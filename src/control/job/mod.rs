@@ -4,7 +4,8 @@
 //! is not lost when its machine is lost, and no pod is counted twice.
 //!
 //! One rule differs from Kubernetes, because Kagero's machines vanish all the time. A pod that was evicted, deleted or
-//! lost with its node does not use up a retry, unless a `podFailurePolicy` rule with the action `Count` matches it.
+//! lost with its node does not use up a retry (it does not count towards `backoffLimit`), unless a `podFailurePolicy`
+//! rule with the action `Count` matches it.
 
 mod create;
 mod end;
@@ -23,7 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, ManagedObjects, adopters, is_orphan, managers};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
 use super::pod_control::{BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating};
@@ -94,7 +95,7 @@ impl Controller for Jobs {
         if spec
             .managed_by
             .as_deref()
-            .is_some_and(|by| by != CONTROLLER_NAME)
+            .is_some_and(|manager| manager != CONTROLLER_NAME)
         {
             return Ok(outcome);
         }
@@ -116,12 +117,12 @@ impl Controller for Jobs {
         if job.metadata.deletion_timestamp.is_some()
             || is_namespace_terminating(cache, &key.namespace)
         {
-            job_sync.release_all(&mut outcome);
-        } else if let Some(finished) = job_sync
+            job_sync.untrack_all_pods(&mut outcome);
+        } else if let Some(final_condition) = job_sync
             .condition("Complete")
             .or(job_sync.condition("Failed"))
         {
-            job_sync.clean_up(finished, &mut control, &mut outcome);
+            job_sync.clean_up(final_condition, &mut control, &mut outcome);
         } else {
             job_sync.advance(&mut control, &mut outcome);
         }
@@ -135,18 +136,20 @@ struct JobSync<'a> {
     key: &'a ObjectKey,
     job: &'a Job,
     spec: &'a JobSpec,
-    pods: Claimed<'a, Pod>,
+    pods: ManagedObjects<'a, Pod>,
     now: Timestamp,
 }
 
 type OwnedPod<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
-/// Whether the pod's result is known, or can no longer be reported.
+/// Whether the pod has succeeded or failed, or can no longer report a result.
 fn has_ended(pod: &Pod) -> bool {
-    // A pod that was deleted without a grace period does not run any more. Only a finalizer keeps it.
+    // A pod that was deleted without a grace period does not run any more. Its object exists only because of a
+    // finalizer.
     is_terminated(pod) || pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
+/// Whether the pod has the [`TRACKING_FINALIZER`].
 fn is_tracked(pod: &Pod) -> bool {
     has_finalizer(&pod.metadata, TRACKING_FINALIZER)
 }
@@ -190,18 +193,18 @@ impl<'a> JobSync<'a> {
         }
         // Write the status first. A pod that the status does not count yet must keep its finalizer.
         self.write_status(&status, event, outcome);
-        for (key, pod) in &tally.to_release {
-            outcome.write(release(key, pod));
+        for (key, pod) in &tally.to_untrack {
+            outcome.write(untrack_pod(key, pod));
         }
         if result.is_some() || self.is_suspended() {
             self.delete_active_pods(control, outcome);
         } else {
             self.sync_pods(&tally, control, outcome);
         }
-        self.track_adopted(outcome);
+        self.track_adopted_pods(outcome);
     }
 
-    /// The present status with new counts.
+    /// The Job's current status, with updated pod counts.
     fn status_with_counts(&self, tally: &Tally<'_>) -> JobStatus {
         let count = |pods: usize| Some(pods as i32);
         let before = self.job.status.clone().unwrap_or_default();
@@ -216,7 +219,7 @@ impl<'a> JobSync<'a> {
             failed: Some(tally.failed).filter(|count| *count > 0),
             completed_indexes: self
                 .is_indexed()
-                .then(|| tally.completed.to_string())
+                .then(|| tally.completed_indexes.to_string())
                 .filter(|text| !text.is_empty()),
             failed_indexes: self
                 .spec
@@ -227,21 +230,21 @@ impl<'a> JobSync<'a> {
     }
 
     /// Updates the condition `Suspended` and the start time, from which the deadline is measured. Returns an Event if
-    /// the Job was just suspended or resumed.
+    /// the Job was just suspended or resumed. `is_undecided` means that the Job has no result yet.
     fn sync_suspension(
         &self,
         status: &mut JobStatus,
-        is_unfinished: bool,
+        is_undecided: bool,
         control: &mut PodControl<'_>,
     ) -> Option<Request> {
         let was_suspended = self.condition("Suspended").is_some();
-        let is_suspended = self.is_suspended() && is_unfinished;
+        let is_suspended = self.is_suspended() && is_undecided;
         if is_suspended {
             status.start_time = None;
-        } else if status.start_time.is_none() || was_suspended && is_unfinished {
+        } else if status.start_time.is_none() || was_suspended && is_undecided {
             status.start_time = Some(Time(whole_second(self.now)));
         }
-        if !is_unfinished || was_suspended == is_suspended {
+        if !is_undecided || was_suspended == is_suspended {
             return None;
         }
         let (value, reason, message) = if is_suspended {
@@ -252,7 +255,7 @@ impl<'a> JobSync<'a> {
         let conditions = status.conditions.get_or_insert_default();
         conditions.retain(|condition| condition.type_ != "Suspended");
         let (condition_reason, now) = (format!("Job{reason}"), self.now);
-        conditions.push(condition(
+        conditions.push(new_condition(
             "Suspended",
             value,
             &condition_reason,
@@ -297,32 +300,32 @@ impl<'a> JobSync<'a> {
 
     /// Removes the tracking finalizer from all pods. Used when the Job has finished or is being deleted, because its
     /// pods are then no longer counted.
-    fn release_all(&self, outcome: &mut Outcome) {
+    fn untrack_all_pods(&self, outcome: &mut Outcome) {
         for (key, pod) in self.pods.iter().filter(|(_, pod)| is_tracked(pod)) {
             if outcome.is_full() {
                 return;
             }
-            outcome.write(release(key, pod));
+            outcome.write(untrack_pod(key, pod));
         }
     }
 
     /// Cleans up a finished Job: stops pods that still run, and deletes the Job when its TTL has expired.
     fn clean_up(
         &self,
-        finished: &JobCondition,
+        final_condition: &JobCondition,
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
     ) {
-        self.release_all(outcome);
+        self.untrack_all_pods(outcome);
         self.delete_active_pods(control, outcome);
         let Some(ttl) = self.spec.ttl_seconds_after_finished else {
             return;
         };
-        let ended = finished
+        let finished_at = final_condition
             .last_transition_time
             .as_ref()
             .map_or(self.now, |at| at.0);
-        let elapsed = Duration::try_from(self.now.duration_since(ended)).unwrap_or_default();
+        let elapsed = Duration::try_from(self.now.duration_since(finished_at)).unwrap_or_default();
         let ttl = Duration::from_secs(u64::try_from(ttl).unwrap_or_default());
         if elapsed < ttl {
             return outcome.requeue_within(ttl.saturating_sub(elapsed));
@@ -335,7 +338,7 @@ impl<'a> JobSync<'a> {
     }
 
     /// Adds the tracking finalizer to active pods that lack it, such as adopted pods.
-    fn track_adopted(&self, outcome: &mut Outcome) {
+    fn track_adopted_pods(&self, outcome: &mut Outcome) {
         for (key, pod) in self.active().filter(|(_, pod)| !is_tracked(pod)) {
             if outcome.is_full() {
                 return;
@@ -349,7 +352,7 @@ impl<'a> JobSync<'a> {
     }
 }
 
-fn condition(
+fn new_condition(
     kind: &str,
     status: &str,
     reason: &str,
@@ -368,7 +371,7 @@ fn condition(
 }
 
 /// Removes a pod's tracking finalizer, so that the pod can be deleted.
-pub(crate) fn release(key: &ObjectKey, pod: &Pod) -> Request {
+pub(crate) fn untrack_pod(key: &ObjectKey, pod: &Pod) -> Request {
     patch_finalizers(
         key,
         pod,

@@ -1,5 +1,5 @@
-//! Decides what the end of one pod means for its Job: by the rules of `podFailurePolicy`, or by the defaults if no rule
-//! matches.
+//! Decides what the end of one pod means for its Job. The rules of `podFailurePolicy` decide. If no rule matches, a
+//! failed pod uses up a retry, unless the pod was disrupted.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{
@@ -18,7 +18,7 @@ pub(super) enum Verdict {
     /// The pod is replaced, and does not use up a retry.
     Ignored,
     /// The pod is replaced, and uses up a retry.
-    Counts,
+    UsesRetry,
     /// The pod's completion index has failed, and is not retried.
     FailsIndex,
     /// The Job has failed, with this message.
@@ -44,10 +44,10 @@ pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
             }
             "FailIndex" => Verdict::FailsIndex,
             "Ignore" => Verdict::Ignored,
-            _ => Verdict::Counts,
+            _ => Verdict::UsesRetry,
         },
         None if was_disrupted(pod) => Verdict::Ignored,
-        None => Verdict::Counts,
+        None => Verdict::UsesRetry,
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn was_disrupted(pod: &Pod) -> bool {
     was_deleted_before_its_end(pod)
         || is_disruption_target
         || has_left_nothing_on_node(pod)
-        || terminated(pod).any(is_lost)
+        || terminated_containers(pod).any(is_lost)
 }
 
 /// Whether the pod was deleted while it ran, and not after it had failed.
@@ -70,24 +70,24 @@ fn was_deleted_before_its_end(pod: &Pod) -> bool {
         return false;
     };
     let grace = pod.metadata.deletion_grace_period_seconds;
-    let deleted = grace_end.0 - SignedDuration::from_secs(grace.unwrap_or_default());
+    let deleted_at = grace_end.0 - SignedDuration::from_secs(grace.unwrap_or_default());
     // Times are whole seconds. If the pod ended in the same second as it was deleted, the deletion counts as the cause.
-    phase(pod) != "Failed" || ended_at(pod) >= deleted
+    phase(pod) != "Failed" || ended_at(pod) >= deleted_at
 }
 
-/// When the pod's last container ended. If no container has ended, when the pod's `Ready` condition last changed, or
-/// else when the pod was created.
+/// The time at which the pod's last container ended. If no container has ended, this is the time of the last change of
+/// the pod's `Ready` condition. Without that condition, it is the pod's creation time.
 pub(super) fn ended_at(pod: &Pod) -> Timestamp {
-    let ends = terminated(pod).filter_map(|(_, state)| state.finished_at.as_ref());
+    let ends = terminated_containers(pod).filter_map(|(_, state)| state.finished_at.as_ref());
     let last_end = ends.map(|end| end.0).max();
     let ready_changed = condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
     let created = pod.metadata.creation_timestamp.as_ref();
-    let created = ready_changed.or(created).map(|time| time.0);
-    last_end.or(created).unwrap_or(Timestamp::UNIX_EPOCH)
+    let fallback = ready_changed.or(created).map(|time| time.0);
+    last_end.or(fallback).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// The last states of the containers that have ended.
-pub(super) fn terminated(
+/// The containers that have ended, each with its final state.
+pub(super) fn terminated_containers(
     pod: &Pod,
 ) -> impl Iterator<Item = (&ContainerStatus, &ContainerStateTerminated)> {
     let status = pod.status.as_ref();
@@ -98,13 +98,14 @@ pub(super) fn terminated(
     statuses.filter_map(|status| Some((status, status.state.as_ref()?.terminated.as_ref()?)))
 }
 
-/// If the pod matches the rule, a message that describes the match. `POD` is a placeholder for the pod's name.
+/// If the pod matches the rule, returns a message that describes the match. The caller replaces `POD` in this message
+/// with the pod's namespace and name.
 fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
-        let (status, state) = terminated(pod).find(|(status, state)| {
+        let (status, state) = terminated_containers(pod).find(|(status, state)| {
             let container_name = codes.container_name.as_ref();
             container_name.is_none_or(|name| *name == status.name)
-                && has_code(codes, state.exit_code)
+                && exit_code_matches(codes, state.exit_code)
         })?;
         let (name, code) = (&status.name, state.exit_code);
         return Some(format!(
@@ -119,7 +120,7 @@ fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
 }
 
 /// Whether the exit code meets the rule's requirement. Exit code 0 never does.
-fn has_code(codes: &PodFailurePolicyOnExitCodesRequirement, code: i32) -> bool {
+fn exit_code_matches(codes: &PodFailurePolicyOnExitCodesRequirement, code: i32) -> bool {
     let is_listed = codes.values.contains(&code);
     code != 0 && is_listed == (codes.operator == "In")
 }

@@ -1,8 +1,9 @@
 //! [`Tally`] counts the ended pods of a Job, and makes sure that each pod is counted exactly once.
 //!
-//! A pod that ends is first listed in the status (`uncountedTerminatedPods`), then loses its finalizer, and is then
-//! added to a counter. If these steps are interrupted, the next reconciliation continues them. A succeeded pod of an
-//! indexed Job is not listed, because adding its index to the set of completed indexes twice is harmless.
+//! A pod that ends is first listed in the Job's status (`uncountedTerminatedPods`). Then its tracking finalizer is
+//! removed. Finally, the pod is added to `status.succeeded` or `status.failed`. If these steps are interrupted, the
+//! next reconciliation continues them. A succeeded pod of an indexed Job is not listed, because adding its index to the
+//! set of completed indexes twice is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +16,15 @@ use crate::resource::indexes::Indexes;
 
 /// The maximum number of pods counted in one reconciliation, as in Kubernetes. This limits the list in the status.
 const UNCOUNTED_MAX: usize = 500;
+/// The positions of the two lists in `Tally::uncounted_uids`.
+const SUCCEEDED: usize = 0;
+const FAILED: usize = 1;
 /// The annotation and label that hold a pod's completion index.
-pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
+pub(super) const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// The annotation that holds how often the pod's index had failed before the pod was created.
 pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 
-/// A pod that has ended and still has the finalizer.
+/// A pod that has ended and still has the tracking finalizer.
 #[derive(Clone)]
 pub(super) struct EndedPod<'a> {
     pub(super) pod_entry: OwnedPod<'a>,
@@ -37,15 +41,15 @@ pub(super) struct Tally<'a> {
     pub(super) succeeded: i32,
     pub(super) failed: i32,
     /// The same counts, including pods that have ended and are not counted yet.
-    pub(super) all_succeeded: i32,
-    pub(super) all_failed: i32,
+    pub(super) total_succeeded: i32,
+    pub(super) total_failed: i32,
     /// The UIDs for `uncountedTerminatedPods`: `[succeeded, failed]`. A pod is listed until its finalizer is gone.
     uncounted_uids: [BTreeSet<String>; 2],
     /// Pods that may lose their finalizer once the status is written.
-    pub(super) to_release: Vec<OwnedPod<'a>>,
+    pub(super) to_untrack: Vec<OwnedPod<'a>>,
     /// Whether some ended pods are left for the next reconciliation.
-    is_partial: bool,
-    pub(super) completed: Indexes,
+    has_postponed_pods: bool,
+    pub(super) completed_indexes: Indexes,
     pub(super) failed_indexes: Indexes,
     /// For each index, the failed pod that must be replaced. The failed pod keeps its finalizer until its replacement
     /// exists, because only the failed pod records how often the index has failed.
@@ -56,13 +60,14 @@ pub(super) struct Tally<'a> {
 
 /// The pod's completion index.
 pub(super) fn index_of(pod: &Pod) -> Option<i32> {
-    number_annotation(pod, INDEX)
+    number_annotation(pod, COMPLETION_INDEX)
 }
 
 fn number_annotation(pod: &Pod, name: &str) -> Option<i32> {
     pod.metadata.annotations.as_ref()?.get(name)?.parse().ok()
 }
 
+/// How often the pod's index had failed before the pod was created.
 pub(super) fn failures_before(pod: &Pod) -> i32 {
     number_annotation(pod, INDEX_FAILURES).unwrap_or_default()
 }
@@ -79,41 +84,43 @@ impl<'a> Tally<'a> {
             .condition("FailureTarget")
             .or(job_sync.condition("SuccessCriteriaMet"));
         if job_sync.spec.backoff_limit_per_index.is_some() && result_condition.is_none() {
-            tally.find_replaced(job_sync, &ended);
+            tally.find_pods_to_replace(job_sync, &ended);
         }
-        let mut uids = tally.uncounted_uids.clone();
+        // Unlike `tally.uncounted_uids`, these lists also get the pods that are left for the next reconciliation.
+        let mut all_uids = tally.uncounted_uids.clone();
         for pod in ended {
             let (list, uid) = match pod.verdict {
                 Verdict::Ignored => (None, None),
                 // The pod's index is already in the set of succeeded indexes.
                 Verdict::Succeeded if pod.index.is_some() => (None, None),
-                Verdict::Succeeded => (Some(0), pod.pod_entry.1.metadata.uid.clone()),
-                _ => (Some(1), pod.pod_entry.1.metadata.uid.clone()),
+                Verdict::Succeeded => (Some(SUCCEEDED), pod.pod_entry.1.metadata.uid.clone()),
+                _ => (Some(FAILED), pod.pod_entry.1.metadata.uid.clone()),
             };
             if let Some((list, uid)) = list.zip(uid.clone()) {
-                uids[list].insert(uid);
+                all_uids[list].insert(uid);
             }
             let to_replace = pod.index.and_then(|index| tally.to_replace.get(&index));
             if to_replace.is_some_and(|to_replace| to_replace.pod_entry.0 == pod.pod_entry.0)
-                || tally.to_release.len() >= UNCOUNTED_MAX
+                || tally.to_untrack.len() >= UNCOUNTED_MAX
             {
-                tally.is_partial = true;
+                tally.has_postponed_pods = true;
                 continue;
             }
             if let Some((list, uid)) = list.zip(uid) {
                 tally.uncounted_uids[list].insert(uid);
             }
-            tally.to_release.push(pod.pod_entry);
+            tally.to_untrack.push(pod.pod_entry);
         }
         if job_sync.is_indexed() {
-            tally.succeeded = tally.completed.len() as i32;
+            tally.succeeded = tally.completed_indexes.len() as i32;
         }
-        tally.all_succeeded = tally.succeeded + uids[0].len() as i32;
-        tally.all_failed = tally.failed + uids[1].len() as i32;
+        tally.total_succeeded = tally.succeeded + all_uids[SUCCEEDED].len() as i32;
+        tally.total_failed = tally.failed + all_uids[FAILED].len() as i32;
         tally
     }
 
-    /// Reads the counts from the status. Listed pods that have lost their finalizer are added to the counters.
+    /// Reads the counts from the status. Pods in `uncountedTerminatedPods` that have lost their finalizer are added to
+    /// the counts.
     fn from_status(job_sync: &JobSync<'a>) -> Self {
         let status = job_sync.job.status.clone().unwrap_or_default();
         let listed = status.uncounted_terminated_pods.unwrap_or_default();
@@ -127,8 +134,8 @@ impl<'a> Tally<'a> {
                 uids.partition(|uid| tracked.contains(&**uid));
             (released.len() as i32, still_tracked)
         };
-        let (succeeded, succeeded_left) = split(listed.succeeded);
-        let (failed, failed_left) = split(listed.failed);
+        let (succeeded, tracked_succeeded) = split(listed.succeeded);
+        let (failed, tracked_failed) = split(listed.failed);
         let parse = |text: Option<String>| {
             let indexes = Indexes::parse(&text.unwrap_or_default()).unwrap_or_default();
             indexes.below(job_sync.spec.completions.unwrap_or(i32::MAX))
@@ -136,8 +143,8 @@ impl<'a> Tally<'a> {
         Self {
             succeeded: status.succeeded.unwrap_or_default() + succeeded,
             failed: status.failed.unwrap_or_default() + failed,
-            uncounted_uids: [succeeded_left, failed_left],
-            completed: parse(status.completed_indexes),
+            uncounted_uids: [tracked_succeeded, tracked_failed],
+            completed_indexes: parse(status.completed_indexes),
             failed_indexes: parse(status.failed_indexes),
             ..Self::default()
         }
@@ -149,8 +156,8 @@ impl<'a> Tally<'a> {
             let limit = job_sync.spec.backoff_limit_per_index;
             let is_exhausted = limit.is_some_and(|limit| pod.failures > limit);
             match pod.verdict {
-                Verdict::Succeeded => self.completed.insert(index),
-                Verdict::Counts if is_exhausted => self.failed_indexes.insert(index),
+                Verdict::Succeeded => self.completed_indexes.insert(index),
+                Verdict::UsesRetry if is_exhausted => self.failed_indexes.insert(index),
                 Verdict::FailsIndex if limit.is_some() => self.failed_indexes.insert(index),
                 _ => {}
             }
@@ -160,20 +167,24 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Finds the failed pods that the next pod of the same index must replace.
-    fn find_replaced(&mut self, job_sync: &JobSync<'_>, ended: &[EndedPod<'a>]) {
-        let mut successors = BTreeMap::<i32, i32>::new();
+    /// Fills `to_replace` with the failed pods whose failure count no other pod of the same index has inherited yet.
+    fn find_pods_to_replace(&mut self, job_sync: &JobSync<'_>, ended: &[EndedPod<'a>]) {
+        let mut successor_failures = BTreeMap::<i32, i32>::new();
         for (_, pod) in job_sync.pods.iter().filter(|(_, pod)| !has_ended(pod)) {
             if let Some(index) = index_of(pod) {
-                let failures = successors.entry(index).or_default();
+                let failures = successor_failures.entry(index).or_default();
                 *failures = failures_before(pod).max(*failures);
             }
         }
         for pod in ended {
             let Some(index) = pod.index else { continue };
             let recorded_failures = self.to_replace.get(&index).map(|other| other.failures);
-            let inherited = successors.get(&index).copied().max(recorded_failures);
-            let is_done = self.completed.contains(index) || self.failed_indexes.contains(index);
+            let inherited = successor_failures
+                .get(&index)
+                .copied()
+                .max(recorded_failures);
+            let is_done =
+                self.completed_indexes.contains(index) || self.failed_indexes.contains(index);
             if !is_done && inherited.is_none_or(|failures| failures < pod.failures) {
                 self.to_replace.insert(index, pod.clone());
             }
@@ -186,15 +197,15 @@ impl<'a> Tally<'a> {
             Some(uids.iter().cloned().collect::<Vec<_>>()).filter(|uids| !uids.is_empty())
         };
         UncountedTerminatedPods {
-            succeeded: list(&self.uncounted_uids[0]),
-            failed: list(&self.uncounted_uids[1]),
+            succeeded: list(&self.uncounted_uids[SUCCEEDED]),
+            failed: list(&self.uncounted_uids[FAILED]),
         }
     }
 
     /// Whether the status counts every pod that has ended.
-    pub(super) fn is_settled(&self) -> bool {
-        !self.is_partial
-            && self.to_release.is_empty()
+    pub(super) fn counts_all_ended_pods(&self) -> bool {
+        !self.has_postponed_pods
+            && self.to_untrack.is_empty()
             && self.uncounted_uids.iter().all(BTreeSet::is_empty)
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of Jobs. A test that stands for a Kubernetes conformance test has that test's id as its name.
+//! Tests of Jobs. Tests named `job_…` correspond to the conformance tests in `tests/conformance.tsv`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::resource::cache::pods::phase;
 
 const JOB: &str = "jobs.batch/default/j";
 
+/// A world with one node and the Job `j`. `spec` overrides parts of the Job's spec.
 fn world(spec: Value) -> World {
     let mut world = World::new();
     world.create("nodes", json!({"metadata": {"name": "n1"}}));
@@ -92,15 +93,15 @@ fn fail_odd_indexes(world: &mut World, code: i32) {
             end_pod(world, &name, if index % 2 == 1 { code } else { 0 });
         }
         settle(world);
-        world.pass(Duration::from_secs(700));
+        world.advance_clock(Duration::from_secs(700)); // longer than the maximum back-off
         settle(world);
     }
 }
 
-const INDEXED: &str = r#"{"completionMode": "Indexed", "completions": 4, "parallelism": 4}"#;
+const INDEXED_SPEC: &str = r#"{"completionMode": "Indexed", "completions": 4, "parallelism": 4}"#;
 
-fn indexed(overrides: Value) -> Value {
-    let mut spec = serde_json::from_str(INDEXED).unwrap();
+fn indexed_spec(overrides: Value) -> Value {
+    let mut spec = serde_json::from_str(INDEXED_SPEC).unwrap();
     json_patch::merge(&mut spec, &overrides);
     spec
 }
@@ -144,7 +145,7 @@ fn a_job_runs_pods_in_parallel_until_enough_pods_have_succeeded() {
 #[test]
 fn a_job_backs_off_before_each_retry_and_fails_after_the_last_retry() {
     let mut world = world(json!({"backoffLimit": 2}));
-    for pause in [10, 20] {
+    for backoff_seconds in [10, 20] {
         let name = active_names(&world).remove(0);
         end_pod(&mut world, &name, 1);
         settle(&mut world);
@@ -156,9 +157,9 @@ fn a_job_backs_off_before_each_retry_and_fails_after_the_last_retry() {
         let outcome = Jobs.reconcile(&world.cache, &key("j"), world.now, &mut world.entropy);
         assert_eq!(
             outcome.unwrap().requeue_after,
-            Some(Duration::from_secs(pause))
+            Some(Duration::from_secs(backoff_seconds))
         );
-        world.pass(Duration::from_secs(pause));
+        world.advance_clock(Duration::from_secs(backoff_seconds));
         settle(&mut world);
     }
     let name = active_names(&world).remove(0);
@@ -224,7 +225,7 @@ fn a_suspended_job_has_no_pods_and_no_deadline() {
     let mut world = world(json!({"suspend": true, "activeDeadlineSeconds": 60}));
     assert_eq!(active_names(&world), [""; 0]);
     assert_eq!(conditions(&world), ["Suspended JobSuspended"]);
-    world.pass(Duration::from_secs(600));
+    world.advance_clock(Duration::from_secs(600));
     world.patch(JOB, json!({"spec": {"suspend": false}}));
     settle(&mut world);
     assert_eq!(active_names(&world).len(), 1);
@@ -235,7 +236,7 @@ fn a_suspended_job_has_no_pods_and_no_deadline() {
     assert_eq!(status(&world)["failed"], Value::Null);
     world.patch(JOB, json!({"spec": {"suspend": false}}));
     settle(&mut world);
-    world.pass(Duration::from_secs(60));
+    world.advance_clock(Duration::from_secs(60));
     settle(&mut world);
     assert_eq!(conditions(&world)[1], "Failed DeadlineExceeded");
 }
@@ -247,12 +248,13 @@ fn a_finished_job_is_deleted_after_its_ttl() {
     end_pod(&mut world, &name, 0);
     settle(&mut world);
     assert_eq!(conditions(&world).len(), 2);
-    world.pass(Duration::from_secs(5));
+    world.advance_clock(Duration::from_secs(5));
     settle(&mut world);
     assert_eq!(world.get(JOB), None);
     assert_eq!(world.names::<Pod>(), [""; 0]);
 }
 
+/// Deleting a Job deletes its pods.
 #[test]
 fn job_delete() {
     let mut world = world(json!({"completions": 2, "parallelism": 2}));
@@ -272,6 +274,7 @@ fn job_delete() {
     );
 }
 
+/// A Job adopts a matching pod without an owner, and releases a pod whose labels no longer match.
 #[test]
 fn job_adopt_release() {
     let mut world = world(json!({}));
@@ -300,21 +303,20 @@ fn job_adopt_release() {
     );
 }
 
+/// A Job still completes after its container was restarted in place (`restartPolicy: OnFailure`).
 #[test]
 fn job_local_restart() {
     let template = json!({"spec": {"restartPolicy": "OnFailure"}});
     let mut world = world(json!({"template": template, "backoffLimit": 3}));
     let name = active_names(&world).remove(0);
-    let restarted = |count: i32| {
+    let status_with_restarts = |count: i32| {
         let container =
             json!({"name": "c", "image": "i", "imageID": "", "ready": true, "restartCount": count});
         json!({"status": {"phase": "Running", "containerStatuses": [container]}})
     };
-    world.merge(&format!("pods/default/{name}"), restarted(2));
+    world.merge(&format!("pods/default/{name}"), status_with_restarts(2));
     settle(&mut world);
     assert_eq!(active_names(&world), std::slice::from_ref(&name));
-    let mut other = world.get(&format!("pods/default/{name}")).unwrap();
-    json_patch::merge(&mut other, &restarted(3));
     end_pod(&mut world, &name, 0);
     settle(&mut world);
     assert_eq!(conditions(&world)[1], "Complete CompletionsReached");
@@ -333,16 +335,20 @@ fn container_restarts_count_towards_the_backoff_limit() {
     assert_eq!(conditions(&world)[0], "FailureTarget BackoffLimitExceeded");
 }
 
+/// Each index runs once. A pod has its index in its name, metadata, hostname and environment.
 #[test]
 fn job_indexed() {
-    let mut world = world(indexed(json!({"parallelism": 2})));
+    let mut world = world(indexed_spec(json!({"parallelism": 2})));
     for _ in 0..4 {
         let (index, name) = active_by_index(&world).pop_first().unwrap();
         let pod = world.get(&format!("pods/default/{name}")).unwrap();
         let text = index.to_string();
         assert!(name.starts_with(&format!("j-{index}-")), "{name}");
-        assert_eq!(pod["metadata"]["annotations"][tally::INDEX], text);
-        assert_eq!(pod["metadata"]["labels"][tally::INDEX], text);
+        assert_eq!(
+            pod["metadata"]["annotations"][tally::COMPLETION_INDEX],
+            text
+        );
+        assert_eq!(pod["metadata"]["labels"][tally::COMPLETION_INDEX], text);
         assert_eq!(pod["spec"]["hostname"], format!("j-{index}"));
         let env = &pod["spec"]["containers"][0]["env"][0];
         assert_eq!(env["name"], "JOB_COMPLETION_INDEX");
@@ -358,12 +364,13 @@ fn job_indexed() {
     assert_eq!(conditions(&world)[1], "Complete CompletionsReached");
 }
 
+/// Evicted pods that match an `Ignore` rule do not count as failed.
 #[test]
 fn job_ignore_disruption() {
     let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
     let policy = json!({"rules": [rule]});
     let spec = json!({"parallelism": 3, "backoffLimit": 2, "podFailurePolicy": policy});
-    let mut world = world(indexed(spec));
+    let mut world = world(indexed_spec(spec));
     for name in active_names(&world) {
         let condition = json!({"type": "DisruptionTarget", "status": "True"});
         end_pod(&mut world, &name, 143);
@@ -379,6 +386,7 @@ fn job_ignore_disruption() {
     assert_eq!(status(&world)["failed"], Value::Null);
 }
 
+/// An exit code that matches a `FailJob` rule fails the Job at once.
 #[test]
 fn job_fail_on_exit_code() {
     let codes = json!({"containerName": "c", "operator": "In", "values": [42]});
@@ -400,9 +408,10 @@ fn job_fail_on_exit_code() {
     assert_eq!(conditions(&world)[1], "Failed PodFailurePolicy");
 }
 
+/// With `backoffLimitPerIndex: 1`, an index fails after two failed pods, and the other indexes still succeed.
 #[test]
 fn job_backoff_per_index() {
-    let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
+    let mut world = world(indexed_spec(json!({"backoffLimitPerIndex": 1})));
     fail_odd_indexes(&mut world, 1);
     let status = status(&world);
     assert_eq!(status["completedIndexes"], "0,2");
@@ -416,18 +425,18 @@ fn job_backoff_per_index() {
 
 #[test]
 fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
-    let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
+    let mut world = world(indexed_spec(json!({"backoffLimitPerIndex": 1})));
     let name = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &name, 1);
     settle(&mut world);
-    world.pass(Duration::from_secs(1));
+    world.advance_clock(Duration::from_secs(1));
     lose_pod(&mut world, &name);
     settle(&mut world);
     assert!(
         !active_by_index(&world).contains_key(&1),
         "no pod should start during the back-off"
     );
-    world.pass(Duration::from_secs(10));
+    world.advance_clock(Duration::from_secs(10));
     settle(&mut world);
     let next = active_by_index(&world)[&1].clone();
     let annotations =
@@ -439,11 +448,11 @@ fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
 
 #[test]
 fn the_failures_of_an_index_survive_the_eviction_of_its_pod() {
-    let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
+    let mut world = world(indexed_spec(json!({"backoffLimitPerIndex": 1})));
     let first = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &first, 1);
     settle(&mut world);
-    world.pass(Duration::from_secs(11));
+    world.advance_clock(Duration::from_secs(11));
     settle(&mut world);
     let second = format!("pods/default/{}", active_by_index(&world)[&1]);
     world.merge(&second, json!({"spec": {"nodeName": "n1"}}));
@@ -458,21 +467,23 @@ fn the_failures_of_an_index_survive_the_eviction_of_its_pod() {
     assert_eq!(annotations[INDEX_FAILURES], "1");
 }
 
+/// An exit code that matches a `FailIndex` rule fails the index without a retry.
 #[test]
 fn job_fail_index() {
     let codes = json!({"operator": "In", "values": [42]});
     let policy = json!({"rules": [{"action": "FailIndex", "onExitCodes": codes}]});
     let spec = json!({"backoffLimitPerIndex": 1, "podFailurePolicy": policy});
-    let mut world = world(indexed(spec));
+    let mut world = world(indexed_spec(spec));
     fail_odd_indexes(&mut world, 42);
     assert_eq!(status(&world)["failedIndexes"], "1,3");
     assert_eq!(status(&world)["failed"], 2, "no index should be retried");
 }
 
+/// A Job fails once more than `maxFailedIndexes` indexes have failed.
 #[test]
 fn job_max_failed_indexes() {
     let spec = json!({"backoffLimitPerIndex": 0, "maxFailedIndexes": 0});
-    let mut world = world(indexed(spec));
+    let mut world = world(indexed_spec(spec));
     let name = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &name, 1);
     settle(&mut world);
@@ -486,7 +497,7 @@ fn job_max_failed_indexes() {
 
 /// Checks that the success policy `rule` completes a Job exactly when the indexes in `done` have succeeded.
 fn assert_success_policy(rule: Value, done: &[i32]) {
-    let mut world = world(indexed(json!({"successPolicy": {"rules": [rule]}})));
+    let mut world = world(indexed_spec(json!({"successPolicy": {"rules": [rule]}})));
     for index in done {
         assert_eq!(conditions(&world), [""; 0]);
         let name = active_by_index(&world)[index].clone();
@@ -505,16 +516,19 @@ fn assert_success_policy(rule: Value, done: &[i32]) {
     assert_eq!(status(&world)["succeeded"], done.len());
 }
 
+/// A success policy that names all indexes is met when the last index succeeds.
 #[test]
 fn job_success_all() {
     assert_success_policy(json!({"succeededIndexes": "0-3"}), &[0, 1, 2, 3]);
 }
 
+/// A Job completes early once `succeededCount` indexes have succeeded.
 #[test]
 fn job_success_count() {
     assert_success_policy(json!({"succeededCount": 1}), &[2]);
 }
 
+/// A Job completes early once all of `succeededIndexes` have succeeded.
 #[test]
 fn job_success_indexes() {
     assert_success_policy(json!({"succeededIndexes": "1,3"}), &[3, 1]);
@@ -522,13 +536,13 @@ fn job_success_indexes() {
 
 #[test]
 fn the_replacement_policy_decides_when_a_terminating_pod_is_replaced() {
-    for (policy, pods) in [("TerminatingOrFailed", 1), ("Failed", 0)] {
+    for (policy, replacements) in [("TerminatingOrFailed", 1), ("Failed", 0)] {
         let mut world = world(json!({ "podReplacementPolicy": policy }));
         let name = active_names(&world).remove(0);
         world.run_pod(&name, "n1");
         world.delete(&format!("pods/default/{name}"), "Background");
         settle(&mut world);
-        assert_eq!(active_names(&world).len(), pods, "{policy}");
+        assert_eq!(active_names(&world).len(), replacements, "{policy}");
         assert_eq!(status(&world)["terminating"], 1);
         lose_pod(&mut world, &name);
         settle(&mut world);

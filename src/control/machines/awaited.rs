@@ -1,17 +1,20 @@
-//! Handles scale sets that were ordered to create a machine and have not created the machine yet. A cloud accepts the
-//! order at once, and may report only later that it has no capacity. So the order is repeated from time to time.
+//! Handles *awaited* machines: a scale set was ordered to create the machine, and has not created it yet. A cloud
+//! accepts the order at once, and may report only later that it has no capacity. So the order is repeated from time to
+//! time.
 
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::{Attempts, BACKOFF_MIN, Fleet, Member, Order, Orders, Power, is_cordoned_by_hand};
+use super::{
+    Attempts, BACKOFF_INITIAL, Fleet, Order, Orders, PoolMachine, Power, is_cordoned_by_hand,
+};
 
 impl Fleet {
     /// Repeats the order for the first awaited machine of each scale set, once that machine's back-off has passed.
     pub(super) fn retry_awaited(
         &mut self,
-        pool: &[Member<'_>],
+        pool: &[PoolMachine<'_>],
         now: Timestamp,
         orders: &mut Orders,
     ) {
@@ -23,7 +26,7 @@ impl Fleet {
         for machine in awaited {
             let first_attempt = Attempts {
                 last: now,
-                next: now + BACKOFF_MIN,
+                next: now + BACKOFF_INITIAL,
                 failures: 0,
                 may_succeed: true,
                 no_capacity: false,
@@ -33,14 +36,14 @@ impl Fleet {
                 .entry(machine.id.clone())
                 .or_insert(first_attempt);
             if attempts.next <= now {
-                attempts.next = now + BACKOFF_MIN;
+                attempts.next = now + BACKOFF_INITIAL;
                 orders.machines.push(Order::Start(machine.clone()));
             }
         }
     }
 
     /// The scale sets of a pool whose last order failed, or was refused for lack of capacity.
-    pub(super) fn refused_sets<'a>(&self, pool: &[Member<'a>]) -> BTreeSet<&'a str> {
+    pub(super) fn refused_sets<'a>(&self, pool: &[PoolMachine<'a>]) -> BTreeSet<&'a str> {
         let refused = pool.iter().filter(|(machine, node)| {
             // A cordoned machine is not started again, so the result of its last start attempt is outdated.
             let is_kept_off = node.is_some_and(|(_, node)| is_cordoned_by_hand(node));

@@ -16,10 +16,11 @@ use crate::resource::{Cache, ObjectKey, Request, ResourceName};
 use crate::store::View;
 
 /// The namespace of the ledger's ConfigMap.
-pub const NAMESPACE: &str = "kube-system";
+pub const LEDGER_NAMESPACE: &str = "kube-system";
 /// The name of the ledger's ConfigMap.
-pub const NAME: &str = "kagero-machines";
-/// The longest gap between two updates that is still counted. During a longer gap, the cluster was probably off.
+pub const LEDGER_NAME: &str = "kagero-machines";
+/// The time between two updates is counted only if it is at most this long. During a longer gap, the cluster was
+/// probably off.
 const GAP_MAX: SignedDuration = SignedDuration::from_hours(1);
 
 fn month_of(now: Timestamp) -> String {
@@ -68,14 +69,15 @@ pub struct Ledger {
 impl Ledger {
     /// Reads the ledger from the cache. Returns an empty ledger if the ConfigMap is missing or cannot be parsed.
     pub fn read(cache: &Cache) -> Self {
-        let stored = cache.get::<Partial<ConfigMap>>(&ObjectKey::new(NAMESPACE, NAME));
+        let stored =
+            cache.get::<Partial<ConfigMap>>(&ObjectKey::new(LEDGER_NAMESPACE, LEDGER_NAME));
         let ledger = stored.and_then(|stored| Self::parse(stored.json()));
         ledger.unwrap_or_default()
     }
 
     /// The cost of the current month, read directly from a node's copy of the store (`view`).
-    pub fn spent(view: &View, now: Timestamp) -> f64 {
-        let stored = view.get(&format!("configmaps/{NAMESPACE}/{NAME}"));
+    pub fn cost_this_month(view: &View, now: Timestamp) -> f64 {
+        let stored = view.get(&format!("configmaps/{LEDGER_NAMESPACE}/{LEDGER_NAME}"));
         let ledger = stored.and_then(|stored| Self::parse(&stored.value));
         let ledger = ledger.filter(|ledger| ledger.month == month_of(now));
         ledger.map_or(0.0, |ledger| ledger.cost())
@@ -100,19 +102,19 @@ impl Ledger {
         self.sizes.values().map(|line| line.hours).sum()
     }
 
-    /// Accounts for the time since the last call. `interrupted` is the number of pods without a running machine.
-    /// `stopped` holds the ids of the machines that the leader itself has stopped since the last call.
+    /// Adds the costs and evictions since the last call. `interrupted_pods` is the number of pods without a running machine.
+    /// `stopped_by_leader` holds the ids of the machines that the leader itself has stopped since the last call.
     pub fn add(
         &mut self,
         options: &MachineOptions,
         machines: &[Machine],
-        interrupted: usize,
-        stopped: &BTreeSet<String>,
+        interrupted_pods: usize,
+        stopped_by_leader: &BTreeSet<String>,
         now: Timestamp,
     ) {
         let elapsed = now.duration_since(self.until);
-        let is_continued = self.until != Timestamp::default() && elapsed <= GAP_MAX;
-        let seconds = if is_continued && elapsed.is_positive() {
+        let is_gap_short = self.until != Timestamp::default() && elapsed <= GAP_MAX;
+        let seconds = if is_gap_short && elapsed.is_positive() {
             elapsed.as_secs_f64()
         } else {
             0.0
@@ -135,35 +137,39 @@ impl Ledger {
         for line in self.sizes.values_mut() {
             line.running = 0;
         }
-        let mut ids = BTreeSet::new();
+        let mut running_ids = BTreeSet::new();
         for machine in running {
             let line = self.sizes.entry(machine.size.clone()).or_default();
             line.price = options.price(&machine.size);
             line.running += 1;
             line.hours += seconds / 3_600.0;
             line.cost += seconds / 3_600.0 * line.price;
-            ids.insert(machine.id.clone());
+            running_ids.insert(machine.id.clone());
         }
-        let no_longer_running = self.on.difference(&ids);
-        let evicted = no_longer_running.filter(|id| !stopped.contains(*id));
-        // A client may have written any number into the ConfigMap.
+        let no_longer_running = self.on.difference(&running_ids);
+        let evicted = no_longer_running.filter(|id| !stopped_by_leader.contains(*id));
+        // The addition saturates, because a client may have written any number into the ConfigMap.
         self.evictions = self.evictions.saturating_add(evicted.count() as u64);
-        self.interrupted_pod_minutes += interrupted as f64 * seconds / 60.0;
-        self.on = ids;
+        self.interrupted_pod_minutes += interrupted_pods as f64 * seconds / 60.0;
+        self.on = running_ids;
     }
 
     /// The request that stores the ledger.
-    pub fn write(&self, cache: &Cache) -> Request {
+    pub fn write_request(&self, cache: &Cache) -> Request {
         let text = serde_json::to_string(self)
             .expect("a ledger has only numbers and strings, so it serializes");
         let data = json!({ "month": text });
-        let key = ObjectKey::new(NAMESPACE, NAME);
+        let key = ObjectKey::new(LEDGER_NAMESPACE, LEDGER_NAME);
         if cache.get::<Partial<ConfigMap>>(&key).is_some() {
             return WRITER.patch::<Partial<ConfigMap>>(&key, json!({ "data": data }));
         }
         let object = json!({
-            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": NAME, "namespace": NAMESPACE}, "data": data,
+            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": LEDGER_NAME, "namespace": LEDGER_NAMESPACE}, "data": data,
         });
-        WRITER.create(ResourceName::new("", "v1", "configmaps"), NAMESPACE, object)
+        WRITER.create(
+            ResourceName::new("", "v1", "configmaps"),
+            LEDGER_NAMESPACE,
+            object,
+        )
     }
 }

@@ -1,13 +1,13 @@
-//! How many machines the waiting pods need.
+//! Computes how many more machines the unscheduled pods need.
 //!
-//! This is an estimate from the sum of the pods' resource requests. The scheduler decides where the pods really run. If
-//! the estimate is too high, the extra machine stays idle and is soon stopped.
+//! The result is an estimate from the sum of the pods' resource requests. The scheduler decides where the pods really
+//! run. If the estimate is too high, the extra machine stays idle and is soon stopped.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::Member;
+use super::PoolMachine;
 use crate::resource::cache::pods::{Requests, condition, is_active, node_name, requests};
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::{Cache, ObjectKey};
@@ -35,7 +35,7 @@ pub fn waits_for_capacity(pod: &Pod) -> bool {
     node_name(pod).is_none() && is_active(pod) && message.is_some_and(is_capacity_problem)
 }
 
-/// What the waiting pods request.
+/// The resource requests of the pods that wait for capacity, one entry per pod.
 pub(super) struct PendingRequests(Vec<Requests>);
 
 impl PendingRequests {
@@ -45,16 +45,16 @@ impl PendingRequests {
         Self(pods.filter_map(|pod| requests(pod).ok()).collect())
     }
 
-    /// How many more machines of this pool the pods need, at most `limit`. Pods that fit on the pool's machines are
-    /// removed, so that the next pool does not count them. If no machine of the pool has ever joined, the machines'
-    /// capacity is unknown, and the result is 1.
-    pub(super) fn machines_needed(&mut self, pool: &[Member<'_>], limit: usize) -> usize {
+    /// Returns how many more machines of this pool the pods need, at most `limit`. Pods that fit on the pool's machines
+    /// are removed from `self`, so that the next pool does not count them. If no machine of the pool has ever joined,
+    /// the machines' capacity is unknown, and the result is 1.
+    pub(super) fn machines_needed(&mut self, pool: &[PoolMachine<'_>], limit: usize) -> usize {
         if self.0.is_empty() || limit == 0 {
             return 0;
         }
         let nodes = pool.iter().filter_map(|(_, node)| *node);
         let capacities = nodes.map(|(_, node)| capacity(node));
-        let Some((cpu, memory, pods)) = capacities.max() else {
+        let Some((cpu, memory, max_pods)) = capacities.max() else {
             self.0.clear();
             return 1;
         };
@@ -68,10 +68,10 @@ impl PendingRequests {
                 .sum::<u128>()
         };
         let machines_for =
-            |used: u128, per_machine: u64| used.div_ceil(u128::from(per_machine.max(1)));
+            |total: u128, per_machine: u64| total.div_ceil(u128::from(per_machine.max(1)));
         let machines = machines_for(sum(|request| request.cpu_millis), cpu)
             .max(machines_for(sum(|request| request.memory_bytes), memory))
-            .max(machines_for(fitting.len() as u128, pods));
+            .max(machines_for(fitting.len() as u128, max_pods));
         usize::try_from(machines).unwrap_or(usize::MAX).min(limit)
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster whose machines come and go: restarts, back-off, budgets, pools that grow and shrink, and the ledger.
+//! Tests of [`Fleet`]: restarts, back-off, budgets, pools that grow and shrink, and the ledger.
 
 use std::collections::BTreeMap;
 
@@ -43,14 +43,15 @@ fn fixture(pools: &[(&str, usize, usize)]) -> Fixture {
             pools: sizes.collect(),
             prices: BTreeMap::from([("small".to_owned(), 2.0)]),
             budget: None,
-            idle: Duration::from_secs(600),
+            idle_timeout: Duration::from_secs(600),
         },
         voters: BTreeSet::new(),
         spent: 0.0,
     };
-    fixture
-        .world
-        .create("namespaces", json!({"metadata": {"name": NAMESPACE}}));
+    fixture.world.create(
+        "namespaces",
+        json!({"metadata": {"name": LEDGER_NAMESPACE}}),
+    );
     for name in ["main1", "main2", "main3"] {
         fixture.join(name);
     }
@@ -78,13 +79,13 @@ impl Fixture {
             .merge(&format!("nodes//{name}"), json!({ "status": status }));
     }
 
-    /// Creates an unscheduled pod. `why` is the scheduler's message.
-    fn add_pending_pod(&mut self, name: &str, cpu: &str, why: &str) {
+    /// Creates a pod that the scheduler could not place.
+    fn add_pending_pod(&mut self, name: &str, cpu: &str, scheduler_message: &str) {
         let requests = json!({"requests": {"cpu": cpu}});
         let container = json!({"name": "c", "image": "i", "resources": requests});
         let pod = json!({"metadata": {"name": name, "namespace": "default"}, "spec": {"containers": [container]}});
         self.world.create("pods", pod);
-        let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": why});
+        let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": scheduler_message});
         let status = json!({ "status": { "conditions": [condition] } });
         self.world.merge(&format!("pods/default/{name}"), status);
     }
@@ -95,9 +96,18 @@ impl Fixture {
         machine.unwrap().power = power;
     }
 
-    /// Runs one reconciliation. Returns `+name` for each machine to start, `-name` for each machine to stop, and the
-    /// reason of each Event. A start succeeds at once if `has_capacity` is true.
-    fn reconcile(&mut self, has_capacity: bool) -> Vec<String> {
+    /// Runs one reconciliation in which the cloud starts every ordered machine at once. Returns `+name` for each
+    /// machine to start, `-name` for each machine to stop, and the reason of each Event.
+    fn reconcile(&mut self) -> Vec<String> {
+        self.reconcile_with(true)
+    }
+
+    /// Like [`Self::reconcile`], but the cloud refuses every start for lack of capacity.
+    fn reconcile_without_capacity(&mut self) -> Vec<String> {
+        self.reconcile_with(false)
+    }
+
+    fn reconcile_with(&mut self, has_capacity: bool) -> Vec<String> {
         let (machines, voters) = (self.machines.clone(), self.voters.clone());
         let pods = self.world.pods().into_iter();
         let pending =
@@ -120,13 +130,16 @@ impl Fixture {
         for order in orders.machines {
             match order {
                 Order::Start(machine) => {
-                    let started = if has_capacity {
-                        Started::Yes
+                    let answer = if has_capacity {
+                        StartAnswer::Yes
                     } else {
-                        Started::NoCapacity("sold out".to_owned())
+                        StartAnswer::NoCapacity("sold out".to_owned())
                     };
                     let entropy = &mut self.world.entropy;
-                    writes.extend(self.fleet.on_started(&machine, &started, snapshot, entropy));
+                    writes.extend(
+                        self.fleet
+                            .on_start_answer(&machine, &answer, snapshot, entropy),
+                    );
                     actions.push(format!("+{}", machine.name));
                     if has_capacity && machine.power != Power::Awaited {
                         self.set_power(&machine.name, Power::On);
@@ -147,8 +160,8 @@ impl Fixture {
         actions
     }
 
-    fn pass(&mut self, seconds: u64) {
-        self.world.pass(Duration::from_secs(seconds));
+    fn advance_clock(&mut self, seconds: u64) {
+        self.world.advance_clock(Duration::from_secs(seconds));
     }
 }
 
@@ -156,24 +169,32 @@ impl Fixture {
 fn an_evicted_machine_is_restarted_with_growing_back_off() {
     let mut fixture = fixture(&[("main", 3, 3)]);
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "nothing should happen while all machines run"
     );
     fixture.set_power("main2", Power::Stopping);
     fixture.set_ready("main2", false);
-    assert_eq!(fixture.reconcile(false), [""; 0], "main2 is still stopping");
+    assert_eq!(
+        fixture.reconcile_without_capacity(),
+        [""; 0],
+        "main2 is still stopping"
+    );
     fixture.set_power("main2", Power::Off);
     let mut delays = Vec::new();
     let mut since = fixture.world.now;
     for _ in 0..480 {
-        if fixture.reconcile(false).contains(&"+main2".to_owned()) {
+        if fixture
+            .reconcile_without_capacity()
+            .contains(&"+main2".to_owned())
+        {
             let now = fixture.world.now;
             delays.push(now.duration_since(since).as_secs());
             since = now;
         }
-        fixture.pass(30);
+        fixture.advance_clock(30);
     }
+    // The first start is immediate. Then the back-off grows from 60 s to 600 s, plus jitter and the 30 s step.
     assert!(delays[0] == 0 && delays[1] <= 90, "{delays:?}");
     assert!(
         delays.windows(2).all(|pair| pair[0] <= pair[1] * 2),
@@ -183,9 +204,9 @@ fn an_evicted_machine_is_restarted_with_growing_back_off() {
         delays.len() < 36 && delays.iter().all(|delay| *delay <= 780),
         "{delays:?}"
     );
-    fixture.pass(4_500);
-    assert_eq!(fixture.reconcile(true), ["+main2", "MachineStarting"]);
-    assert_eq!(fixture.reconcile(true), [""; 0]);
+    fixture.advance_clock(4_500);
+    assert_eq!(fixture.reconcile(), ["+main2", "MachineStarting"]);
+    assert_eq!(fixture.reconcile(), [""; 0]);
 }
 
 #[test]
@@ -195,15 +216,15 @@ fn a_machine_that_was_cordoned_by_hand_stays_off() {
         .world
         .patch("nodes//main1", json!({"spec": {"unschedulable": true}}));
     fixture.set_power("main1", Power::Off);
-    assert_eq!(fixture.reconcile(true), ["PoolWaits"]);
+    assert_eq!(fixture.reconcile(), ["PoolWaits"]);
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "the Event should not be repeated"
     );
-    let own_cordon = json!({"metadata": {"annotations": {CORDONED: "true"}}});
-    fixture.world.patch("nodes//main1", own_cordon);
-    assert_eq!(fixture.reconcile(true), ["+main1", "MachineStarting"]);
+    let controller_cordon = json!({"metadata": {"annotations": {CORDONED_FOR_NOTICE: "true"}}});
+    fixture.world.patch("nodes//main1", controller_cordon);
+    assert_eq!(fixture.reconcile(), ["+main1", "MachineStarting"]);
 }
 
 #[test]
@@ -212,34 +233,31 @@ fn nothing_is_started_beyond_the_budget() {
     fixture.options.budget = Some(5_000.0);
     fixture.spent = 5_000.0;
     fixture.set_power("main1", Power::Off);
-    assert_eq!(fixture.reconcile(true), ["PoolWaits"]);
+    assert_eq!(fixture.reconcile(), ["PoolWaits"]);
     fixture.spent = 0.0;
-    assert_eq!(fixture.reconcile(true), ["+main1", "MachineStarting"]);
+    assert_eq!(fixture.reconcile(), ["+main1", "MachineStarting"]);
 }
 
 #[test]
 fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     let mut fixture = fixture(&[("batch", 0, 4)]);
-    let why = "0/3 nodes are available: 3 Insufficient cpu.";
-    let other = "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
-    fixture.add_pending_pod("lost", "1", other);
+    let scheduler_message = "0/3 nodes are available: 3 Insufficient cpu.";
+    let selector_message =
+        "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
+    fixture.add_pending_pod("unmatched", "1", selector_message);
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "a machine would not help this pod"
     );
     for pod in ["a", "b", "c", "d", "e"] {
-        fixture.add_pending_pod(pod, "1", why);
+        fixture.add_pending_pod(pod, "1", scheduler_message);
     }
-    // No machine of this size has been seen yet, so only one is tried.
-    assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
-    assert_eq!(
-        fixture.reconcile(true),
-        [""; 0],
-        "batch1 has not joined yet"
-    );
+    // No machine of this pool has joined yet, so the machines' capacity is unknown, and only one is started.
+    assert_eq!(fixture.reconcile(), ["+batch1", "MachineStarting"]);
+    assert_eq!(fixture.reconcile(), [""; 0], "batch1 has not joined yet");
     fixture.join("batch1");
-    let started = fixture.reconcile(true);
+    let started = fixture.reconcile();
     assert_eq!(
         started.len(),
         6,
@@ -251,12 +269,12 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     for (pod, node) in [("a", 1), ("b", 1), ("c", 2), ("d", 2), ("e", 3)] {
         fixture.world.run_pod(pod, &format!("batch{node}"));
     }
-    assert_eq!(fixture.reconcile(true), [""; 0]);
-    fixture.pass(599);
-    assert_eq!(fixture.reconcile(true), [""; 0]);
-    fixture.pass(1);
+    assert_eq!(fixture.reconcile(), [""; 0]);
+    fixture.advance_clock(599);
+    assert_eq!(fixture.reconcile(), [""; 0]);
+    fixture.advance_clock(1);
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "batch4 should get a termination notice before it is stopped"
     );
@@ -265,46 +283,42 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
         node["metadata"]["annotations"][EVICTION] != Value::Null
     };
     assert!(has_notice(&fixture, "batch4") && !has_notice(&fixture, "batch3"));
-    fixture.pass(30);
+    fixture.advance_clock(30);
     fixture.voters.insert("batch4".to_owned());
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "batch4 should keep running while it is a voter"
     );
     fixture.voters.clear();
-    assert_eq!(fixture.reconcile(true), ["-batch4"]);
+    assert_eq!(fixture.reconcile(), ["-batch4"]);
     for pod in ["a", "b", "c", "d", "e"] {
         fixture.world.remove(&format!("pods/default/{pod}"));
     }
-    assert_eq!(fixture.reconcile(true), [""; 0]);
-    fixture.pass(600);
-    fixture.reconcile(true);
-    fixture.pass(30);
-    assert_eq!(fixture.reconcile(true), ["-batch1", "-batch2", "-batch3"]);
+    assert_eq!(fixture.reconcile(), [""; 0]);
+    fixture.advance_clock(600);
+    fixture.reconcile();
+    fixture.advance_clock(30);
+    assert_eq!(fixture.reconcile(), ["-batch1", "-batch2", "-batch3"]);
 }
 
 #[test]
 fn a_started_machine_counts_as_running_before_the_cloud_shows_it() {
     let mut fixture = fixture(&[("batch", 1, 1)]);
-    assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
+    assert_eq!(fixture.reconcile(), ["+batch1", "MachineStarting"]);
     fixture.set_power("batch1", Power::Off);
-    fixture.pass(30);
+    fixture.advance_clock(30);
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "no second machine should be started"
     );
-    fixture.pass(120);
-    assert_eq!(
-        fixture.reconcile(true).len(),
-        2,
-        "the start should be retried"
-    );
+    fixture.advance_clock(120);
+    assert_eq!(fixture.reconcile().len(), 2, "the start should be retried");
 }
 
 /// A fixture in which the pool `batch` is an empty scale set, and one pod waits for a machine.
-fn scale_set() -> Fixture {
+fn scale_set_fixture() -> Fixture {
     let mut fixture = fixture(&[("main", 3, 3), ("batch", 0, 4)]);
     for name in ["batch1", "batch2", "batch3", "batch4"] {
         fixture.set_power(name, Power::Placeholder);
@@ -314,26 +328,26 @@ fn scale_set() -> Fixture {
         .iter_mut()
         .filter(|item| item.pool == "batch");
     batch.for_each(|machine| machine.set = Some("batch".to_owned()));
-    assert_eq!(fixture.reconcile(true), [""; 0]);
+    assert_eq!(fixture.reconcile(), [""; 0]);
     fixture.add_pending_pod("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
     fixture
 }
 
 #[test]
 fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capacity() {
-    let mut fixture = scale_set();
-    assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
+    let mut fixture = scale_set_fixture();
+    assert_eq!(fixture.reconcile(), ["+batch1", "MachineStarting"]);
     // The scale set has accepted the order, but creates no machine for an hour.
     fixture.set_power("batch1", Power::Awaited);
     assert_eq!(
-        fixture.reconcile(true),
+        fixture.reconcile(),
         [""; 0],
         "the set is creating the machine"
     );
     let mut actions = Vec::new();
     for _ in 0..120 {
-        fixture.pass(30);
-        let new_actions = fixture.reconcile(false);
+        fixture.advance_clock(30);
+        let new_actions = fixture.reconcile_without_capacity();
         assert!(
             !new_actions.contains(&"+batch2".to_owned()),
             "batch2 should not be started: {new_actions:?}"
@@ -346,19 +360,15 @@ fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capaci
         "the back-off should grow: {actions:?}"
     );
     // The cloud has capacity again, but no Event is written before the machine exists.
-    fixture.pass(4_500);
-    assert_eq!(fixture.reconcile(true), ["+batch1"]);
+    fixture.advance_clock(4_500);
+    assert_eq!(fixture.reconcile(), ["+batch1"]);
     // The machine is finally created, with a new id.
     fixture.machines.retain(|machine| machine.name != "batch1");
     fixture.set_power("batch2", Power::On);
+    assert_eq!(fixture.reconcile(), [""; 0], "batch2 has not joined yet");
+    fixture.advance_clock(310); // longer than `JOIN_TIMEOUT`
     assert_eq!(
-        fixture.reconcile(true),
-        [""; 0],
-        "batch2 has not joined yet"
-    );
-    fixture.pass(310);
-    assert_eq!(
-        fixture.reconcile(true).len(),
+        fixture.reconcile().len(),
         2,
         "another machine should start, because batch2 never joined"
     );
@@ -366,13 +376,16 @@ fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capaci
 
 #[test]
 fn a_scale_set_without_capacity_is_not_asked_for_additional_machines() {
-    let mut fixture = scale_set();
+    let mut fixture = scale_set_fixture();
     // When Azure fails to create a machine, it still lists the machine, as stopped.
     fixture.set_power("batch1", Power::Off);
-    assert_eq!(fixture.reconcile(false), ["+batch1", "NoCapacity"]);
+    assert_eq!(
+        fixture.reconcile_without_capacity(),
+        ["+batch1", "NoCapacity"]
+    );
     for _ in 0..120 {
-        fixture.pass(30);
-        let actions = fixture.reconcile(false);
+        fixture.advance_clock(30);
+        let actions = fixture.reconcile_without_capacity();
         let starts_another = actions
             .iter()
             .any(|item| item.starts_with("+batch") && item != "+batch1");
@@ -386,11 +399,11 @@ fn a_machine_that_two_nodes_claim_is_not_stopped() {
     fixture.join("liar");
     let claim = json!({"status": {"nodeInfo": {"machineID": "cloud://main1"}}});
     fixture.world.merge("nodes//liar", claim);
-    fixture.reconcile(true);
-    fixture.pass(600);
-    fixture.reconcile(true);
-    fixture.pass(30);
-    assert_eq!(fixture.reconcile(true), ["-main2", "-main3"]);
+    fixture.reconcile();
+    fixture.advance_clock(600);
+    fixture.reconcile();
+    fixture.advance_clock(30);
+    assert_eq!(fixture.reconcile(), ["-main2", "-main3"]);
 }
 
 #[test]
@@ -398,7 +411,7 @@ fn no_machine_is_started_for_a_pod_that_fits_on_no_machine() {
     let mut fixture = fixture(&[("batch", 0, 4)]);
     fixture.join("batch1");
     fixture.add_pending_pod("huge", "64", "0/3 nodes are available: 3 Insufficient cpu.");
-    assert_eq!(fixture.reconcile(true), [""; 0]);
+    assert_eq!(fixture.reconcile(), [""; 0]);
 }
 
 #[test]
@@ -407,7 +420,7 @@ fn the_node_of_a_deleted_machine_is_deleted() {
     fixture.set_ready("main1", false);
     let unready = |fixture: &Fixture| unready_nodes(&fixture.world.cache, fixture.world.now);
     assert_eq!(unready(&fixture), []);
-    fixture.pass(120);
+    fixture.advance_clock(120);
     let ids = ("cloud://main1".to_owned(), "b".to_owned());
     let key = ObjectKey::new("", "main1");
     assert_eq!(unready(&fixture), [(key.clone(), ids.0, ids.1)]);
@@ -426,11 +439,11 @@ fn the_node_of_a_deleted_machine_is_deleted() {
 }
 
 #[test]
-fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
+fn the_ledger_counts_hours_evictions_and_months_across_leader_changes() {
     let mut fixture = fixture(&[("main", 3, 3)]);
     fixture.world.now = "2026-12-31T22:00:00Z".parse().unwrap();
     let mut stopped = BTreeSet::new();
-    let add = |fixture: &mut Fixture, interrupted, stopped: &BTreeSet<String>| {
+    let update_ledger = |fixture: &mut Fixture, interrupted, stopped: &BTreeSet<String>| {
         let mut ledger = Ledger::read(&fixture.world.cache);
         let now = fixture.world.now;
         ledger.add(
@@ -440,21 +453,21 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
             stopped,
             now,
         );
-        let write = ledger.write(&fixture.world.cache);
+        let write = ledger.write_request(&fixture.world.cache);
         fixture.world.submit(&write);
         ledger
     };
-    assert!(add(&mut fixture, 0, &stopped).cost() < 1e-9);
-    fixture.pass(1_800);
-    let ledger = add(&mut fixture, 4, &stopped);
+    assert!(update_ledger(&mut fixture, 0, &stopped).cost() < 1e-9);
+    fixture.advance_clock(1_800);
+    let ledger = update_ledger(&mut fixture, 4, &stopped);
     // Three machines ran for half an hour at an hourly price of 2.
     assert!((ledger.cost() - 3.0).abs() < 1e-9, "{ledger:?}");
     assert!((ledger.interrupted_pod_minutes - 120.0).abs() < 1e-9);
     fixture.set_power("main1", Power::Off);
     fixture.set_power("main2", Power::Off);
     stopped.insert("cloud://main2".to_owned());
-    fixture.pass(1_800);
-    let ledger = add(&mut fixture, 0, &stopped);
+    fixture.advance_clock(1_800);
+    let ledger = update_ledger(&mut fixture, 0, &stopped);
     assert_eq!(
         ledger.evictions, 1,
         "main2 should not count, because the leader stopped it"
@@ -465,18 +478,18 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
     let mut store = Store::new();
     let key = key.to_owned();
     store.begin_epoch(1, &[Operation::Put { key, value }]);
-    let spent = |now| Ledger::spent(&store.view(), now);
+    let spent = |now| Ledger::cost_this_month(&store.view(), now);
     assert!((spent(fixture.world.now) - 4.0).abs() < 1e-9);
-    fixture.pass(3_600);
+    fixture.advance_clock(3_600);
     assert!(
         spent(fixture.world.now) < 1e-9,
         "the next month starts at zero"
     );
-    let ledger = add(&mut fixture, 0, &stopped);
+    let ledger = update_ledger(&mut fixture, 0, &stopped);
     assert_eq!((&*ledger.month, ledger.evictions), ("2027-01", 0));
     assert_eq!(ledger.last_month, Some(4.0));
-    fixture.pass(7_200);
-    let ledger = add(&mut fixture, 0, &stopped);
+    fixture.advance_clock(7_200);
+    let ledger = update_ledger(&mut fixture, 0, &stopped);
     assert!(
         ledger.cost() <= 2.0 + 1e-9,
         "two hours without a leader are not counted: {ledger:?}"

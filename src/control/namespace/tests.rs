@@ -7,8 +7,8 @@ use crate::control::world::World;
 
 const NAMESPACE_KEY: &str = "namespaces//shop";
 
-/// A namespace whose deletion has just been requested. It contains a pod, a Deployment and a ConfigMap. The ConfigMap
-/// has a finalizer.
+/// A world with a namespace whose deletion has just been requested. The namespace contains a pod, a Deployment and a
+/// ConfigMap. The ConfigMap has a finalizer.
 fn world() -> World {
     let mut world = World::new();
     world.create("namespaces", json!({"metadata": {"name": "shop"}}));
@@ -28,6 +28,7 @@ fn world() -> World {
     world
 }
 
+/// The status and the message of each of the namespace's conditions.
 fn conditions(world: &World) -> Vec<(String, String)> {
     let conditions = world.get(NAMESPACE_KEY).unwrap()["status"]["conditions"].clone();
     let conditions = conditions.as_array().cloned().unwrap_or_default();
@@ -55,7 +56,7 @@ fn object_held_by_a_finalizer_is_reported_and_the_others_are_deleted() {
     );
     assert_eq!(outcome.unwrap().requeue_after, Some(Duration::from_secs(2)));
 
-    world.pass(Duration::from_secs(3));
+    world.advance_clock(Duration::from_secs(3));
     world.settle(&[&NamespaceDeletion]);
     let expected = [
         "Some resources are remaining: configmaps. has 1 resource instances",
@@ -72,22 +73,22 @@ fn object_held_by_a_finalizer_is_reported_and_the_others_are_deleted() {
         "configmaps/shop/held",
         json!({"metadata": {"finalizers": null}}),
     );
-    world.end_pods();
+    world.remove_terminating_pods();
     world.settle(&[&NamespaceDeletion]);
     assert!(world.get(NAMESPACE_KEY).is_none());
 }
 
 #[test]
-fn many_finalizers_are_counted_and_not_all_named() {
+fn finalizers_beyond_the_limit_are_counted_but_not_listed() {
     let mut world = World::new();
     world.create("namespaces", json!({"metadata": {"name": "shop"}}));
-    for n in 0..FINALIZERS_NAMED_MAX + 5 {
+    for n in 0..FINALIZERS_LISTED_MAX + 5 {
         let meta = json!({"name": format!("c{n}"), "namespace": "shop", "finalizers": [format!("example.com/f{n}")]});
         world.create("configmaps", json!({ "metadata": meta }));
     }
     world.delete(NAMESPACE_KEY, "Background");
     world.settle(&[&NamespaceDeletion]);
-    world.pass(Duration::from_secs(3));
+    world.advance_clock(Duration::from_secs(3));
     world.settle(&[&NamespaceDeletion]);
     let (_, message) = conditions(&world).remove(1);
     assert!(message.ends_with(", 5 more"), "{message}");

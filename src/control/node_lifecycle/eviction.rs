@@ -1,6 +1,6 @@
 //! Eviction by NoExecute taints: which pods of a node are deleted, when, and how.
 //!
-//! Only one delay differs from Kubernetes. When a node stops sending heartbeats, its pods are replaced after seconds
+//! The default delay differs from Kubernetes. When a node stops sending heartbeats, its pods are replaced after seconds
 //! instead of five minutes, because Kagero expects nodes to die. A pod can set a toleration to change this delay.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use rand::RngCore;
 
-use super::{Health, Level, NO_EXECUTE, Outcome, WRITER, event, pod_source};
+use super::{Health, Level, NO_EXECUTE, Outcome, WRITER, event, pod_event_source};
 use crate::resource::cache::nodes::is_ready;
 use crate::resource::cache::pods::{is_terminated, is_terminating, is_unique};
 use crate::resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
@@ -17,7 +17,8 @@ use crate::resource::{Cache, Deletion, ObjectKey};
 
 const COMPONENT: &str = "taint-eviction-controller";
 /// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last
-/// heartbeat, so its pods are replaced after 15 s. That is enough for a process to restart or the network to recover.
+/// heartbeat, so its pods are replaced after 15 s. That time is enough for a process to restart or the network to
+/// recover.
 const EVICTION_DELAY: Duration = Duration::from_secs(5);
 /// While no node at all is ready, pods of unready nodes are not evicted. This is the delay until the next check.
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -40,38 +41,40 @@ pub(super) fn evict(
     let is_no_node_ready = || !cache.list::<Node>().any(|(_, n)| is_ready(n));
     let is_full_outage = !health.is_ready() && is_no_node_ready();
     let is_health_taint = |taint: &Taint| matches!(taint.key.as_str(), NOT_READY | UNREACHABLE);
-    // Health is read from the node's `Ready` condition, not from the taints that this controller wrote. So an outdated
-    // taint evicts no pods, and pods are replaced even if the taint cannot be written.
+    // A "health taint" is `NOT_READY` or `UNREACHABLE`. Health is read from the node's `Ready` condition, not from the
+    // taints that this controller wrote. So an outdated taint evicts no pods, and pods are replaced even if the taint
+    // cannot be written.
     let current_health_taint = health.taint.map(|key| health_taint(node, key));
     let other_taints = taints(node).iter().filter(|taint| !is_health_taint(taint));
     for taint in other_taints
         .chain(&current_health_taint)
         .filter(|t| t.effect == NO_EXECUTE)
     {
-        let is_for_health = is_health_taint(taint);
-        if is_for_health && is_full_outage {
+        let is_due_to_health = is_health_taint(taint);
+        if is_due_to_health && is_full_outage {
             outcome.requeue_within(OUTAGE_RETRY_DELAY);
             continue;
         }
-        let added = taint.time_added.as_ref().map_or(now, |time| time.0);
-        let start = if is_for_health {
-            health.since.unwrap_or(added)
+        let added_at = taint.time_added.as_ref().map_or(now, |time| time.0);
+        let start = if is_due_to_health {
+            health.since.unwrap_or(added_at)
         } else {
-            added
+            added_at
         };
         let elapsed = Duration::try_from(now.duration_since(start)).unwrap_or_default();
-        let is_affected = |pod: &Pod| !is_terminated(pod) || is_for_health && waits_for_node(pod);
+        let is_affected =
+            |pod: &Pod| !is_terminated(pod) || is_due_to_health && waits_for_removal_report(pod);
         let pods = cache.pods_on(&key.name);
         for (pod_key, pod) in pods.filter(|(_, pod)| is_affected(pod)) {
             if outcome.is_full() {
                 return;
             }
-            match tolerated_for(pod, taint, is_for_health) {
+            match toleration_duration(pod, taint, is_due_to_health) {
                 None => {}
-                Some(tolerated_for) if tolerated_for > elapsed => {
-                    outcome.requeue_within(tolerated_for.saturating_sub(elapsed));
+                Some(duration) if duration > elapsed => {
+                    outcome.requeue_within(duration.saturating_sub(elapsed));
                 }
-                Some(_) => delete_pod(pod_key, pod, is_for_health, now, entropy, outcome),
+                Some(_) => evict_pod(pod_key, pod, is_due_to_health, now, entropy, outcome),
             }
         }
     }
@@ -94,16 +97,16 @@ fn health_taint(node: &Node, key: &str) -> Taint {
 
 /// Whether the pod stays until its node reports that the pod is completely removed. This applies to a unique pod (a
 /// StatefulSet's pod) that is being deleted. A lost node never sends this report.
-fn waits_for_node(pod: &Pod) -> bool {
+fn waits_for_removal_report(pod: &Pod) -> bool {
     is_unique(pod) && is_terminating(pod)
 }
 
 /// How long the pod tolerates the taint. `None` means forever.
-fn tolerated_for(pod: &Pod, taint: &Taint, is_for_health: bool) -> Option<Duration> {
+fn toleration_duration(pod: &Pod, taint: &Taint, is_due_to_health: bool) -> Option<Duration> {
     let seconds = |s: i64| Duration::from_secs(u64::try_from(s).unwrap_or_default());
     let mut matching = tolerations(pod, taint).peekable();
     if matching.peek().is_none() {
-        return Some(if is_for_health {
+        return Some(if is_due_to_health {
             EVICTION_DELAY
         } else {
             Duration::ZERO
@@ -116,9 +119,10 @@ fn tolerated_for(pod: &Pod, taint: &Taint, is_for_health: bool) -> Option<Durati
         .map(seconds)
 }
 
-/// Deletes a pod. If the node is lost, the pod gets no grace period, even if the pod is already being deleted, because
-/// the node cannot confirm that the pod has ended. On other nodes the pod gets its normal grace period.
-fn delete_pod(
+/// Deletes a pod. If the node is lost (it is unready), the pod gets no grace period, even if the pod is already being
+/// deleted, because the node cannot confirm that the pod has ended. On other nodes the pod gets its normal grace
+/// period.
+fn evict_pod(
     key: &ObjectKey,
     pod: &Pod,
     node_is_lost: bool,
@@ -136,7 +140,7 @@ fn delete_pod(
         ..Deletion::default()
     };
     let delete = WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion);
-    let source = pod_source(COMPONENT, pod);
+    let source = pod_event_source(COMPONENT, pod);
     let message = format!("Marking for deletion Pod {key}");
     let reason = "TaintManagerEviction";
     let event = event(source, Level::Normal, reason, &message, now, entropy);

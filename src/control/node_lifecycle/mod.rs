@@ -16,16 +16,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::RngCore;
 use serde_json::json;
 
-pub(super) use notice::CORDONED;
+pub(super) use notice::CORDONED_FOR_NOTICE;
 
-use super::patches::at_this_version;
+use super::patches::version_precondition;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::nodes;
 use crate::resource::cache::pods::{
     are_readiness_gates_met, condition, is_ready, is_terminated, node_name,
 };
 use crate::resource::cache::taints::{
-    EVICTING, MANAGED, NOT_READY, PRESSURES, UNREACHABLE, UNSCHEDULABLE, taints,
+    EVICTING, MANAGED_TAINT_KEYS, NOT_READY, PRESSURE_TAINTS, UNREACHABLE, UNSCHEDULABLE, taints,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time;
@@ -37,7 +37,7 @@ const WRITER: Writer = Writer {
 };
 const NO_SCHEDULE: &str = "NoSchedule";
 const NO_EXECUTE: &str = "NoExecute";
-/// Reason of a pod's `Ready` condition if this controller set it to false.
+/// The `reason` of a pod's `Ready` condition, if this controller set the condition to false.
 const NOT_READY_REASON: &str = "NodeNotReady";
 
 /// The controller of nodes.
@@ -61,12 +61,12 @@ impl Controller for NodeLifecycle {
         let pod = cache.get::<Pod>(&change.key);
         let key = pod.and_then(|pod| node_name(pod));
         let key = key.map(|node| ObjectKey::new("", node));
-        // A pod may be marked as not ready after its node is already ready again.
-        let is_pod_marked = pod.is_some_and(|pod| is_marked(pod));
+        // The write that marks a pod as not ready may arrive after the node has recovered. It must then be undone.
+        let is_pod_marked_not_ready = pod.is_some_and(|pod| is_marked_not_ready(pod));
         let needs_reconcile = |node: &Node| {
-            is_pod_marked
+            is_pod_marked_not_ready
                 || !Health::of(node).is_ready()
-                || nodes::eviction(node).is_some()
+                || nodes::termination_notice_of(node).is_some()
                 || taints(node).iter().any(|t| t.effect == NO_EXECUTE)
         };
         key.filter(|key| {
@@ -94,7 +94,8 @@ impl Controller for NodeLifecycle {
             return Ok(outcome);
         };
         let health = Health::of(node);
-        if !notice::cordon(key, node, now, entropy, &mut outcome) {
+        let has_patched_node = notice::sync_cordon(key, node, now, entropy, &mut outcome);
+        if !has_patched_node {
             sync_taints(key, node, &health, now, entropy, &mut outcome);
         }
         if health.is_ready() {
@@ -138,8 +139,8 @@ impl Health {
     }
 }
 
-/// Sets the taints that follow from the node's health and cordon. Other taints stay. Every NoExecute taint gets a
-/// `timeAdded` if it has none, because `tolerationSeconds` is measured from that time.
+/// Sets the taints that follow from the node's conditions, cordon and termination notice. Other taints stay. Every
+/// NoExecute taint gets a `timeAdded` if it has none, because `tolerationSeconds` is measured from that time.
 fn sync_taints(
     key: &ObjectKey,
     node: &Node,
@@ -149,7 +150,7 @@ fn sync_taints(
     outcome: &mut Outcome,
 ) {
     let wanted = wanted_taints(node, health);
-    let is_managed = |taint: &Taint| MANAGED.contains(&taint.key.as_str());
+    let is_managed = |taint: &Taint| MANAGED_TAINT_KEYS.contains(&taint.key.as_str());
     let has_key_and_effect =
         |taint: &Taint, (key, effect)| taint.key == key && taint.effect == effect;
     let before = taints(node);
@@ -174,7 +175,8 @@ fn sync_taints(
     if after == before {
         return;
     }
-    let patch = json!({"metadata": at_this_version(&node.metadata), "spec": {"taints": after}});
+    let patch =
+        json!({"metadata": version_precondition(&node.metadata), "spec": {"taints": after}});
     let patch = WRITER.patch::<Node>(key, patch);
     let has_health_taint = |taints: &[Taint]| {
         taints
@@ -207,16 +209,16 @@ fn sync_taints(
     outcome.write_with_event(patch, event);
 }
 
-/// The taints that this controller keeps on a node, by key and effect.
+/// The key and effect of each taint that this controller wants the node to have.
 fn wanted_taints(node: &Node, health: &Health) -> Vec<(&'static str, &'static str)> {
     let mut wanted = Vec::new();
-    if nodes::eviction(node).is_some() {
+    if nodes::termination_notice_of(node).is_some() {
         wanted.push((EVICTING, NO_SCHEDULE));
     }
     if node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true) {
         wanted.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
-    for (condition, taint) in PRESSURES {
+    for (condition, taint) in PRESSURE_TAINTS {
         if nodes::condition(node, condition).is_some_and(|found| found.status == "True") {
             wanted.push((taint, NO_SCHEDULE));
         }
@@ -249,7 +251,7 @@ fn mark_pods_not_ready(
             "lastTransitionTime": time::text(now),
         });
         let patch = WRITER.merge_status::<Pod>(key, json!({ "conditions": [condition] }));
-        let source = pod_source(COMPONENT, pod);
+        let source = pod_event_source(COMPONENT, pod);
         let event = event(
             source,
             Level::Warning,
@@ -262,12 +264,13 @@ fn mark_pods_not_ready(
     }
 }
 
-/// Undoes [`mark_pods_not_ready`] for a node that is ready again. The node itself may send no new pod statuses, if its
-/// session with the leader never broke. Each patch applies only to the pod version that was read, because the node may
-/// report a status at the same time.
+/// Undoes [`mark_pods_not_ready`] for a node that is ready again. This is needed because the node sends no new pod
+/// statuses if its session with the leader never broke. Each patch applies only to the pod version that was read,
+/// because the node may report a status at the same time.
 fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
     let pods = cache.pods_on(&node.name);
-    for (key, pod) in pods.filter(|(_, pod)| is_marked(pod) && is_ready_without_mark(pod)) {
+    for (key, pod) in pods.filter(|(_, pod)| is_marked_not_ready(pod) && is_ready_without_mark(pod))
+    {
         if outcome.is_full() {
             return;
         }
@@ -279,7 +282,7 @@ fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcom
             "lastTransitionTime": time::text(now),
         });
         let patch = json!({
-            "metadata": at_this_version(&pod.metadata),
+            "metadata": version_precondition(&pod.metadata),
             "status": { "conditions": [condition] },
         });
         let request = WRITER.request(
@@ -293,7 +296,7 @@ fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcom
 }
 
 /// Whether this controller marked the pod as not ready, and its node has not reported otherwise since.
-fn is_marked(pod: &Pod) -> bool {
+fn is_marked_not_ready(pod: &Pod) -> bool {
     let ready = condition(pod, "Ready");
     ready.is_some_and(|c| c.status == "False" && c.reason.as_deref() == Some(NOT_READY_REASON))
         && !is_terminated(pod)
@@ -305,7 +308,7 @@ fn is_ready_without_mark(pod: &Pod) -> bool {
     containers.is_some_and(|condition| condition.status == "True") && are_readiness_gates_met(pod)
 }
 
-fn pod_source<'a>(component: &'static str, pod: &'a Pod) -> EventSource<'a> {
+fn pod_event_source<'a>(component: &'static str, pod: &'a Pod) -> EventSource<'a> {
     EventSource {
         component,
         api_version: "v1",

@@ -10,35 +10,36 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::{Level, Outcome, WRITER, event, pod_source};
+use super::{Level, Outcome, WRITER, event, pod_event_source};
 use crate::control::EventSource;
 use crate::control::notice::{deletion_deadline, grace_seconds, has_moving_volume};
-use crate::control::patches::at_this_version;
-use crate::resource::cache::nodes::{EVICTION, eviction};
+use crate::control::patches::version_precondition;
+use crate::resource::cache::nodes::{EVICTION, termination_notice_of};
 use crate::resource::cache::pods::is_active;
 use crate::resource::{Cache, Deletion, ObjectKey};
 
 const COMPONENT: &str = "node-eviction-controller";
 /// This annotation is "true" if this controller cordoned the node because of a termination notice. It is "false" if the
 /// node was already cordoned by an operator. When the notice is withdrawn, the controller removes only its own cordon.
-pub(in crate::control) const CORDONED: &str = "kagero.dev/cordoned-for-eviction";
+pub(in crate::control) const CORDONED_FOR_NOTICE: &str = "kagero.dev/cordoned-for-eviction";
 
-/// Cordons a node once when the node gets a termination notice, and removes the cordon when the notice is withdrawn.
-/// Returns whether a write was added. Other writes to the node must then wait until the cache shows that write.
-pub(super) fn cordon(
+/// Cordons a node when the node gets a termination notice, and removes the cordon when the notice is withdrawn. If an
+/// operator removes the cordon earlier, the node is not cordoned again. Returns whether a write was added. Other writes
+/// to the node must then wait until the cache shows that write.
+pub(super) fn sync_cordon(
     key: &ObjectKey,
     node: &Node,
     now: Timestamp,
     entropy: &mut dyn RngCore,
     outcome: &mut Outcome,
 ) -> bool {
-    let eviction = eviction(node);
+    let notice = termination_notice_of(node);
     let annotations = node.metadata.annotations.as_ref();
-    let has_annotation = annotations.is_some_and(|all| all.contains_key(CORDONED));
+    let has_annotation = annotations.is_some_and(|all| all.contains_key(CORDONED_FOR_NOTICE));
     let is_cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
-    let (event_reason, message) = match &eviction {
-        Some(eviction) if !has_annotation => {
-            let deadline = eviction.deadline;
+    let (event_reason, message) = match &notice {
+        Some(notice) if !has_annotation => {
+            let deadline = notice.deadline;
             let message = format!(
                 "The machine of node {} will be terminated by {deadline}",
                 key.name
@@ -54,9 +55,9 @@ pub(super) fn cordon(
         }
         _ => return false,
     };
-    let mut metadata = at_this_version(&node.metadata);
+    let mut metadata = version_precondition(&node.metadata);
     let mut patch = json!({});
-    let annotation_value = match (&eviction, is_cordoned) {
+    let annotation_value = match (&notice, is_cordoned) {
         (Some(_), true) => json!("false"),
         (Some(_), false) => {
             patch["spec"] = json!({ "unschedulable": true });
@@ -64,7 +65,7 @@ pub(super) fn cordon(
         }
         (None, _) => {
             if annotations
-                .and_then(|all| all.get(CORDONED))
+                .and_then(|all| all.get(CORDONED_FOR_NOTICE))
                 .map(String::as_str)
                 == Some("true")
             {
@@ -73,8 +74,8 @@ pub(super) fn cordon(
             Value::Null
         }
     };
-    let mut annotations = json!({ CORDONED: annotation_value });
-    if eviction.is_none() {
+    let mut annotations = json!({ CORDONED_FOR_NOTICE: annotation_value });
+    if notice.is_none() {
         // If `EVICTION` is still set, it holds a notice for an earlier incarnation (an earlier process of the node).
         annotations[EVICTION] = Value::Null;
     }
@@ -92,7 +93,8 @@ pub(super) fn cordon(
     true
 }
 
-/// Deletes every pod whose deletion deadline has passed. The pod's grace period is limited to the time that is left.
+/// Deletes every pod whose deletion deadline has passed. The pod's grace period is limited to the time until the
+/// machine stops.
 pub(super) fn evict(
     cache: &Cache,
     key: &ObjectKey,
@@ -101,7 +103,7 @@ pub(super) fn evict(
     entropy: &mut dyn RngCore,
     outcome: &mut Outcome,
 ) {
-    let Some(eviction) = eviction(node) else {
+    let Some(notice) = termination_notice_of(node) else {
         return;
     };
     for (pod_key, pod) in cache.pods_on(&key.name).filter(|(_, pod)| is_active(pod)) {
@@ -109,14 +111,14 @@ pub(super) fn evict(
             return;
         }
         let has_moving_volume = has_moving_volume(cache, pod);
-        let time_left = deletion_deadline(pod, &eviction, has_moving_volume).duration_since(now);
-        if let Ok(time_left) = Duration::try_from(time_left)
-            && !time_left.is_zero()
+        let wait = deletion_deadline(pod, &notice, has_moving_volume).duration_since(now);
+        if let Ok(wait) = Duration::try_from(wait)
+            && !wait.is_zero()
         {
-            outcome.requeue_within(time_left);
+            outcome.requeue_within(wait);
             continue;
         }
-        let grace = grace_seconds(pod, &eviction, now, has_moving_volume);
+        let grace = grace_seconds(pod, &notice, now, has_moving_volume);
         let deletion = Deletion {
             grace_period_seconds: Some(grace),
             ..Deletion::default()
@@ -126,7 +128,7 @@ pub(super) fn evict(
             "The machine of node {} will be terminated; the pod has {grace} s to end",
             key.name
         );
-        let source = pod_source(COMPONENT, pod);
+        let source = pod_event_source(COMPONENT, pod);
         let event = event(source, Level::Normal, "Evicted", &message, now, entropy);
         outcome.write_with_event(delete, event);
     }

@@ -28,6 +28,7 @@ fn world(nodes: &[&str]) -> World {
     world
 }
 
+/// Creates a pod that runs on `n1`.
 fn add_pod(world: &mut World, name: &str, tolerations: Value) {
     let meta = json!({"name": name, "namespace": "default"});
     let spec = json!({"containers": [{"name": "c", "image": "i"}], "tolerations": tolerations});
@@ -86,7 +87,7 @@ fn health_taints_follow_the_ready_condition_and_other_taints_stay() {
 }
 
 #[test]
-fn a_node_that_has_not_reported_yet_gets_the_event_registered_node() {
+fn a_new_node_without_a_status_is_tainted_and_reported_as_registered() {
     let mut world = World::new();
     world.create("nodes", json!({"metadata": {"name": "n1"}}));
     world.settle(&[&NodeLifecycle]);
@@ -136,7 +137,7 @@ fn a_pressure_condition_taints_the_node_while_it_is_true() {
 }
 
 #[test]
-fn pods_of_a_silent_node_are_replaced_five_seconds_after_its_transition() {
+fn pods_are_replaced_five_seconds_after_their_node_becomes_unreachable() {
     let mut world = world(&["n1", "n2"]);
     let spec = json!({
         "replicas": 2,
@@ -156,10 +157,10 @@ fn pods_of_a_silent_node_are_replaced_five_seconds_after_its_transition() {
     let pod = world.get(&format!("pods/default/{}", before[0])).unwrap();
     assert_eq!(pod["status"]["conditions"][0]["reason"], "NodeNotReady");
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(5)));
-    world.pass(Duration::from_millis(4_900));
+    world.advance_clock(Duration::from_millis(4_900));
     world.settle(&controllers);
     assert_eq!(world.names::<Pod>(), before);
-    world.pass(Duration::from_millis(100));
+    world.advance_clock(Duration::from_millis(100));
     world.settle(&controllers);
     let after = world.names::<Pod>();
     assert_eq!(after.len(), 2);
@@ -180,9 +181,9 @@ fn a_node_that_comes_back_in_time_keeps_its_pods() {
     add_pod(&mut world, "a", json!([]));
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
-    world.pass(Duration::from_secs(4));
+    world.advance_clock(Duration::from_secs(4));
     set_ready(&mut world, "n1", "True");
-    world.pass(Duration::from_secs(60));
+    world.advance_clock(Duration::from_secs(60));
     world.settle(&[&NodeLifecycle]);
     assert_eq!(world.names::<Pod>(), ["a"]);
 }
@@ -222,7 +223,7 @@ fn a_pod_becomes_ready_when_its_node_recovers_even_without_a_new_report() {
         condition(&world, "healthy", "Ready")["reason"],
         "NodeNotReady"
     );
-    world.pass(Duration::from_secs(3));
+    world.advance_clock(Duration::from_secs(3));
     set_ready(&mut world, "n1", "True");
     world.settle(&[&NodeLifecycle]);
     let ready = condition(&world, "healthy", "Ready");
@@ -280,11 +281,11 @@ fn tolerations_decide_when_a_pod_is_evicted() {
     add_pod(&mut world, "none", json!([]));
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
-    world.pass(Duration::from_secs(5));
+    world.advance_clock(Duration::from_secs(5));
     world.settle(&[&NodeLifecycle]);
     assert_eq!(world.names::<Pod>(), ["forever", "minute"]);
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(55)));
-    world.pass(Duration::from_secs(55));
+    world.advance_clock(Duration::from_secs(55));
     world.settle(&[&NodeLifecycle]);
     assert_eq!(world.names::<Pod>(), ["forever"]);
 }
@@ -296,20 +297,21 @@ fn taint_evicts_on_time_and_taint_removed_in_time() {
     let toleration = |seconds: i64| json!([{"key": "full", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
     add_pod(&mut world, "a", toleration(5));
     add_pod(&mut world, "b", toleration(25));
-    let full = json!([{"key": "full", "value": "yes", "effect": "NoExecute"}]);
+    let full_taint = json!([{"key": "full", "value": "yes", "effect": "NoExecute"}]);
+    // Sets the node's taints, waits for `seconds`, and returns the names of the remaining pods.
     let mut pods_after = |taints: &Value, seconds: u64| {
         world.patch("nodes//n1", json!({"spec": {"taints": taints}}));
         world.settle(&[&NodeLifecycle]);
-        world.pass(Duration::from_secs(seconds));
+        world.advance_clock(Duration::from_secs(seconds));
         world.settle(&[&NodeLifecycle]);
-        world.end_pods();
+        world.remove_terminating_pods();
         world.names::<Pod>()
     };
-    assert_eq!(pods_after(&full, 4), ["a", "b"]);
+    assert_eq!(pods_after(&full_taint, 4), ["a", "b"]);
     assert_eq!(pods_after(&Value::Null, 60), ["a", "b"]);
-    assert_eq!(pods_after(&full, 5), ["b"]);
+    assert_eq!(pods_after(&full_taint, 5), ["b"]);
     assert_eq!(pods_after(&Value::Null, 60), ["b"]);
-    assert!(pods_after(&full, 25).is_empty());
+    assert!(pods_after(&full_taint, 25).is_empty());
 }
 
 /// Only the pod whose deletion was requested is removed. The other pod stays, so that users can see how it ended.
@@ -332,7 +334,7 @@ fn a_terminated_unique_pod_does_not_wait_for_a_lost_node() {
     );
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
-    world.pass(Duration::from_secs(5));
+    world.advance_clock(Duration::from_secs(5));
     world.settle(&[&NodeLifecycle]);
     assert_eq!(world.names::<Pod>(), ["kept"]);
 }
@@ -343,7 +345,7 @@ fn no_pod_is_evicted_while_no_node_is_ready() {
     add_pod(&mut world, "a", json!([]));
     set_ready(&mut world, "n1", "Unknown");
     set_ready(&mut world, "n2", "Unknown");
-    world.pass(Duration::from_secs(60));
+    world.advance_clock(Duration::from_secs(60));
     world.settle(&[&NodeLifecycle]);
     assert_eq!(world.names::<Pod>(), ["a"]);
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(5)));
@@ -390,14 +392,15 @@ fn a_changed_pod_queues_its_node_only_if_the_controller_may_have_to_act() {
     );
 }
 
-/// The controller's own taints cannot always be written, because an object's size is limited.
+/// Writing the taints fails if the Node would exceed the size limit for objects. Eviction must not depend on that
+/// write.
 #[test]
-fn pods_of_a_silent_node_are_evicted_even_if_it_cannot_be_tainted() {
+fn pods_of_an_unreachable_node_are_evicted_even_if_the_node_cannot_be_tainted() {
     let mut world = world(&["n1", "n2"]);
     add_pod(&mut world, "a", json!([]));
     set_ready(&mut world, "n1", "Unknown");
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(5)));
-    world.pass(Duration::from_secs(5));
+    world.advance_clock(Duration::from_secs(5));
     let node = ObjectKey::new("", "n1");
     let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
     let writes = outcome.unwrap().writes;
@@ -409,7 +412,7 @@ fn pods_of_a_silent_node_are_evicted_even_if_it_cannot_be_tainted() {
 }
 
 #[test]
-fn a_node_with_thousands_of_pods_is_cleared_in_batches() {
+fn the_pods_of_a_node_are_evicted_in_batches() {
     let mut world = world(&["n1", "n2"]);
     for n in 0..1_500 {
         add_pod(&mut world, &format!("p{n:04}"), json!([]));
@@ -431,7 +434,7 @@ fn a_node_with_thousands_of_pods_is_cleared_in_batches() {
         world.merge("nodes//n1", patch);
         if is_unreachable {
             set_ready(&mut world, "n1", "Unknown");
-            world.pass(Duration::from_secs(10));
+            world.advance_clock(Duration::from_secs(10));
         }
         let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
         assert_eq!(outcome.unwrap().writes.len(), OUTCOME_WRITES_MAX);

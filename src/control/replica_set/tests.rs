@@ -38,7 +38,9 @@ fn creates_missing_pods_with_events() {
     let names = world.names::<Pod>();
     assert_eq!(names.len(), 3);
     assert!(
-        names.iter().all(|n| n.starts_with("web-") && n.len() == 9),
+        names
+            .iter()
+            .all(|n| n.starts_with("web-") && n.len() == "web-xxxxx".len()),
         "{names:?}"
     );
     let owner = &world.get(&format!("pods/default/{}", names[0])).unwrap()["metadata"]["ownerReferences"]
@@ -58,18 +60,18 @@ fn a_pod_of_another_namespace_is_not_a_replica() {
     let mut world = world(1);
     let set = world.get("replicasets.apps/default/web").unwrap();
     world.create("namespaces", json!({"metadata": {"name": "other"}}));
-    let mut fake = pod("fake", json!({"app": "web"}));
-    fake["metadata"]["namespace"] = json!("other");
-    fake["metadata"]["ownerReferences"] = json!([{
+    let mut foreign_pod = pod("fake", json!({"app": "web"}));
+    foreign_pod["metadata"]["namespace"] = json!("other");
+    foreign_pod["metadata"]["ownerReferences"] = json!([{
         "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": set["metadata"]["uid"], "controller": true,
     }]);
-    world.create("pods", fake);
+    world.create("pods", foreign_pod);
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.pods().len(), 2, "no pod should be deleted as surplus");
     assert_eq!(status(&world)["replicas"], 1);
 }
 
-/// A ReplicationController with two replicas, and an existing pod `stray` that matches its selector.
+/// A ReplicationController with two replicas, and an existing pod `stray`, which has no owner and matches its selector.
 fn world_with_replication_controller() -> World {
     let mut world = World::new();
     world.create("pods", pod("stray", json!({"app": "web"})));
@@ -84,6 +86,7 @@ fn world_with_replication_controller() -> World {
     world
 }
 
+/// A ReplicationController adopts a matching pod that has no controller.
 #[test]
 fn rc_adopt() {
     let world = world_with_replication_controller();
@@ -98,6 +101,7 @@ fn rc_adopt() {
     assert_eq!(object["status"]["replicas"], 2);
 }
 
+/// A ReplicationController releases and replaces a pod whose labels no longer match.
 #[test]
 fn rc_release() {
     let mut world = world_with_replication_controller();
@@ -122,10 +126,10 @@ fn counts_ready_and_available_pods() {
     world.settle(&[&ReplicaSets]);
     assert_eq!(status(&world)["readyReplicas"], 2);
     assert_eq!(status(&world)["availableReplicas"], Value::Null);
-    world.pass(Duration::from_secs(4));
+    world.advance_clock(Duration::from_secs(4));
     let outcome = ReplicaSets.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     assert_eq!(outcome.unwrap().requeue_after, Some(Duration::from_secs(6)));
-    world.pass(Duration::from_secs(6));
+    world.advance_clock(Duration::from_secs(6));
     world.settle(&[&ReplicaSets]);
     assert_eq!(status(&world)["availableReplicas"], 2);
 }
@@ -168,7 +172,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
         20,
         "only the newest failed pods should stay"
     );
-    world.pass(Duration::from_secs(10));
+    world.advance_clock(Duration::from_secs(10));
     world.reconcile(&ReplicaSets, &key("web"));
     assert_eq!(
         world.names::<Pod>().len(),
@@ -179,7 +183,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>().len(), 20);
     // After a long time without failures, all missing pods are created at once.
-    world.pass(Duration::from_secs(600));
+    world.advance_clock(Duration::from_secs(600));
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>().len(), 70);
 }
@@ -215,6 +219,7 @@ fn replicaset_adopt_release() {
     );
 }
 
+/// A ReplicaSet can be scaled up and given a new image. Only pods that are created afterwards get the new image.
 #[test]
 fn replicaset_replace_patch() {
     let mut world = world(1);
@@ -230,8 +235,8 @@ fn replicaset_replace_patch() {
         world.settle(&[&ReplicaSets]);
         assert_eq!(status(&world)["readyReplicas"], replicas);
     }
-    let images = world.pods();
-    let images = images
+    let pods = world.pods();
+    let images = pods
         .iter()
         .map(|(_, pod)| pod.spec.as_ref().unwrap().containers[0].image.as_deref());
     assert_eq!(images.filter(|image| *image == Some("web:2")).count(), 1);
@@ -244,7 +249,7 @@ fn deletes_the_least_useful_pods_first() {
     // Pods 0 and 1 share a node. Pod 2 has its own node. Pod 3 is bound but pending. Pod 4 is running but not ready.
     // Pod 5 has no node.
     world.run_pod(&names[0], "n1");
-    world.pass(Duration::from_secs(1));
+    world.advance_clock(Duration::from_secs(1));
     world.run_pod(&names[1], "n1");
     world.run_pod(&names[2], "n2");
     world.merge(
@@ -265,7 +270,7 @@ fn deletes_the_least_useful_pods_first() {
             is_deleted,
             "at {replicas} replicas pod {deleted_index} should be gone"
         );
-        world.end_pods();
+        world.remove_terminating_pods();
         assert_eq!(world.names::<Pod>().len(), replicas);
     }
 }
@@ -323,9 +328,9 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
 #[test]
 fn pods_of_a_large_template_are_created_in_small_batches() {
     let mut world = World::new();
-    let mut count_created = |name: &str, variables: usize, bytes: usize| {
+    let mut count_created = |name: &str, variables: usize, value_bytes: usize| {
         let mut template = template(&json!({"app": name}), "web:1");
-        let value = "v".repeat(bytes);
+        let value = "v".repeat(value_bytes);
         let variable = |n: usize| json!({"name": format!("V{n}"), "value": value});
         let variables: Vec<_> = (0..variables).map(variable).collect();
         template["spec"]["containers"][0]["env"] = json!(variables);
@@ -348,9 +353,9 @@ fn pods_of_a_large_template_are_created_in_small_batches() {
     assert!((1..10).contains(&largest), "{largest}");
 }
 
-/// New pods on that node would be evicted at once, and so would their replacements.
+/// New pods on a node with a termination notice would be evicted at once, and so would their replacements.
 #[test]
-fn creates_no_pods_for_a_named_node_with_a_termination_notice() {
+fn creates_no_pods_if_the_template_names_a_node_with_a_termination_notice() {
     let mut world = World::new();
     let notice = TerminationNotice {
         incarnation: "0a".into(),

@@ -5,9 +5,10 @@
 
 use serde_json::{Value, json};
 
-use super::{aggregate_to, object};
+use super::{aggregation_label, default_object};
 use crate::resource::rbac::{AUTHENTICATED, GROUP, MASTERS, Rule, UNAUTHENTICATED};
 
+// Lists of verbs, separated by spaces.
 const READ: &str = "get list watch";
 const WRITE: &str = "create delete deletecollection patch update";
 const ALL: &str = "create delete deletecollection get list patch update watch";
@@ -19,7 +20,7 @@ pub(super) struct Role {
     aggregate_to: &'static [&'static str],
     /// Whether this role collects the rules of all ClusterRoles with the label `aggregate-to-<name>`.
     is_aggregated: bool,
-    /// Each rule is `(verbs, API group, resources)`, or `(verbs, "/", URL paths)`. Lists are separated by spaces.
+    /// Each rule is `(verbs, API group, resources)`, or `(verbs, "/", URL paths)`. List items are separated by spaces.
     rules: &'static [(&'static str, &'static str, &'static str)],
 }
 
@@ -270,9 +271,9 @@ impl Role {
     }
 
     pub(super) fn object(&self) -> Value {
-        let mut role = object("ClusterRole", self.name, self.aggregate_to);
+        let mut role = default_object("ClusterRole", self.name, self.aggregate_to);
         if self.is_aggregated {
-            let labels = json!({aggregate_to(self.name): "true"});
+            let labels = json!({aggregation_label(self.name): "true"});
             role["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": labels}]});
         } else {
             role["rules"] = json!(self.rules());
@@ -283,7 +284,7 @@ impl Role {
 
 impl Binding {
     pub(super) fn object(&self) -> Value {
-        let mut binding = object("ClusterRoleBinding", self.name, &[]);
+        let mut binding = default_object("ClusterRoleBinding", self.name, &[]);
         binding["roleRef"] = json!({"apiGroup": GROUP, "kind": "ClusterRole", "name": self.role});
         let group = |name: &&str| json!({"apiGroup": GROUP, "kind": "Group", "name": name});
         binding["subjects"] = self.groups.iter().map(group).collect();

@@ -5,9 +5,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::{StatefulPods, WORKLOAD, WRITER, claim_name, unclaimed_volumes};
+use super::{StatefulPods, WORKLOAD, WRITER, claim_name, volumes_without_claim_template};
 use crate::control::Outcome;
-use crate::control::patches::{controller_reference, set_owners};
+use crate::control::patches::{controller_reference, owners_patch};
 use crate::control::pod_control::PodControl;
 use crate::resource::{ObjectKey, ResourceName};
 
@@ -51,13 +51,13 @@ impl StatefulPods<'_> {
         }
     }
 
-    /// Adds the pod's claims to its volumes.
-    pub(super) fn mount_claims(&self, ordinal: i32, spec: &mut Value) {
+    /// Adds a volume for each of the pod's claims to the pod's `spec`.
+    pub(super) fn add_claim_volumes(&self, ordinal: i32, spec: &mut Value) {
         let templates = self.claim_templates();
         if templates.is_empty() {
             return;
         }
-        let mut volumes = unclaimed_volumes(&spec["volumes"], templates);
+        let mut volumes = volumes_without_claim_template(&spec["volumes"], templates);
         volumes.extend(templates.iter().map(|template| {
             let claim = json!({"claimName": claim_name(template, &self.key.name, ordinal)});
             json!({"name": template.metadata.name, "persistentVolumeClaim": claim})
@@ -66,7 +66,8 @@ impl StatefulPods<'_> {
     }
 
     /// Sets the owner of each claim according to the retention policy, so that the garbage collector deletes the claim
-    /// with its owner. The owner is the StatefulSet, or the pod if scaling down removes that pod.
+    /// with its owner. With `whenScaled: Delete`, a pod that is scaled away owns its claims. Otherwise, with
+    /// `whenDeleted: Delete`, the StatefulSet owns the claims.
     pub(super) fn sync_claim_owners(&self, outcome: &mut Outcome) {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref();
         let is_delete = |when: Option<&String>| when.is_some_and(|when| when == "Delete");
@@ -86,7 +87,7 @@ impl StatefulPods<'_> {
             };
             for template in self.claim_templates() {
                 let name = claim_name(template, &self.key.name, *ordinal);
-                self.set_owner(
+                self.set_claim_owner(
                     &ObjectKey::new(&self.key.namespace, name),
                     owner.as_ref(),
                     outcome,
@@ -95,23 +96,28 @@ impl StatefulPods<'_> {
         }
     }
 
-    fn set_owner(&self, key: &ObjectKey, owner: Option<&OwnerReference>, outcome: &mut Outcome) {
+    fn set_claim_owner(
+        &self,
+        key: &ObjectKey,
+        owner: Option<&OwnerReference>,
+        outcome: &mut Outcome,
+    ) {
         let Some(claim) = self.cache.get::<PersistentVolumeClaim>(key) else {
             return;
         };
         let before = claim.metadata.owner_references.clone().unwrap_or_default();
-        let is_managed = |owner: &OwnerReference| {
+        let is_set_or_pod = |owner: &OwnerReference| {
             owner.kind == WORKLOAD.kind && owner.name == self.key.name || owner.kind == "Pod"
         };
         let mut after: Vec<_> = before
             .iter()
-            .filter(|owner| !is_managed(owner))
+            .filter(|owner| !is_set_or_pod(owner))
             .cloned()
             .collect();
         after.extend(owner.cloned());
         if after != before && claim.metadata.deletion_timestamp.is_none() {
-            let owners = set_owners(&claim.metadata, &after);
-            outcome.write(WRITER.patch::<PersistentVolumeClaim>(key, owners));
+            let patch = owners_patch(&claim.metadata, &after);
+            outcome.write(WRITER.patch::<PersistentVolumeClaim>(key, patch));
         }
     }
 }

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
-use super::replicas::available_in;
+use super::replicas::time_until_available;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_terminated, is_terminating};
 use crate::resource::cache::{Cached, Change};
@@ -133,7 +133,7 @@ impl Controller for StatefulSets {
         let mut in_use: BTreeSet<&str> = stateful_pods
             .pods
             .values()
-            .map(|(_, pod)| revision(pod))
+            .map(|(_, pod)| revision_name_of_pod(pod))
             .collect();
         in_use.insert(stateful_pods.current_revision_name());
         let limit = spec.revision_history_limit;
@@ -144,7 +144,7 @@ impl Controller for StatefulSets {
     }
 }
 
-/// The set's name and the ordinal in a pod's name.
+/// Splits a pod's name into the name of its StatefulSet and its ordinal.
 fn parse_pod_name(pod: &str) -> Option<(&str, i32)> {
     let (set, ordinal) = pod.rsplit_once('-')?;
     let number: i32 = ordinal.parse().ok()?;
@@ -153,8 +153,8 @@ fn parse_pod_name(pod: &str) -> Option<(&str, i32)> {
 }
 
 /// The name of the revision whose template the pod has.
-fn revision(pod: &Pod) -> &str {
-    history::label(&pod.metadata)
+fn revision_name_of_pod(pod: &Pod) -> &str {
+    history::revision_label(&pod.metadata)
 }
 
 type OwnedPod<'a> = (&'a ObjectKey, &'a Arc<Pod>);
@@ -166,8 +166,8 @@ struct StatefulPods<'a> {
     set: &'a StatefulSet,
     spec: &'a StatefulSetSpec,
     history: History<'a>,
-    /// The revision from which an update began.
-    current: &'a ControllerRevision,
+    /// The revision that the pods had before the latest update began (`status.currentRevision`).
+    current_revision: &'a ControllerRevision,
     pods: BTreeMap<i32, OwnedPod<'a>>,
     now: Timestamp,
 }
@@ -190,7 +190,7 @@ impl<'a> StatefulPods<'a> {
         let stored_name = status.and_then(|status| status.current_revision.as_deref());
         let current = stored_name.and_then(|name| history.named(name));
         Self {
-            current: current.unwrap_or(history.current()),
+            current_revision: current.unwrap_or(history.latest()),
             cache,
             key,
             set,
@@ -201,14 +201,14 @@ impl<'a> StatefulPods<'a> {
         }
     }
 
-    /// The name of the revision from which an update began.
+    /// The name of the revision that the pods had before the latest update began.
     fn current_revision_name(&self) -> &'a str {
-        revision_name(self.current)
+        revision_name(self.current_revision)
     }
 
-    /// The name of the revision that all pods shall have.
+    /// The name of the revision to which the pods are updated (`status.updateRevision`).
     fn update_revision_name(&self) -> &'a str {
-        revision_name(self.history.current())
+        revision_name(self.history.latest())
     }
 
     /// The ordinals of the pods that should exist.
@@ -240,7 +240,7 @@ impl<'a> StatefulPods<'a> {
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
         let seconds = self.spec.min_ready_seconds.unwrap_or_default();
         let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
-        let wait = available_in(pod, min_ready, self.now).filter(|_| !is_terminating(pod));
+        let wait = time_until_available(pod, min_ready, self.now).filter(|_| !is_terminating(pod));
         if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
             outcome.requeue_within(wait);
         }
@@ -252,7 +252,7 @@ impl<'a> StatefulPods<'a> {
     fn advance(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let is_ordered = self.spec.pod_management_policy.as_deref() != Some("Parallel");
         for ordinal in self.ordinals() {
-            let is_settled = match self.pods.get(&ordinal) {
+            let is_available = match self.pods.get(&ordinal) {
                 None if control.is_full() || outcome.is_full() => return,
                 None => {
                     self.create(ordinal, control, outcome);
@@ -264,12 +264,12 @@ impl<'a> StatefulPods<'a> {
                 }
                 Some((_, pod)) => self.is_available(pod, outcome),
             };
-            if is_ordered && !is_settled {
+            if is_ordered && !is_available {
                 return;
             }
         }
         if self.scale_down(is_ordered, control, outcome) && self.is_rolling_update() {
-            self.roll_next_pod(control, outcome);
+            self.update_next_pod(control, outcome);
         }
     }
 
@@ -290,10 +290,11 @@ impl<'a> StatefulPods<'a> {
             surplus_pods().filter(|(_, (_, pod))| !self.is_available(pod, &mut Outcome::default()));
         let first_unready = unready.next().map(|(ordinal, _)| *ordinal);
         for (ordinal, (key, pod)) in surplus_pods().rev() {
-            // If two pods are not ready, deleting one more could break the application, so an operator must intervene.
-            let is_second_unready =
+            // As in Kubernetes, an unready pod is deleted only if it is the first unready surplus pod. If several pods
+            // are unready, a deletion could break the application, so an operator must intervene.
+            let is_additional_unready =
                 !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
-            if is_ordered && (is_terminating(pod) || is_second_unready) {
+            if is_ordered && (is_terminating(pod) || is_additional_unready) {
                 return false;
             }
             if !is_terminating(pod) {
@@ -307,12 +308,12 @@ impl<'a> StatefulPods<'a> {
     }
 
     /// Deletes the outdated pod with the highest ordinal, but only if all pods with higher ordinals are available.
-    fn roll_next_pod(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn update_next_pod(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         for ordinal in (self.partition()..self.ordinals().end).rev() {
             let Some((key, pod)) = self.pods.get(&ordinal) else {
                 return;
             };
-            if revision(pod) != self.update_revision_name() && !is_terminating(pod) {
+            if revision_name_of_pod(pod) != self.update_revision_name() && !is_terminating(pod) {
                 return control.delete(key, pod, Deletion::default(), outcome);
             }
             if !self.is_available(pod, outcome) {
@@ -326,7 +327,7 @@ impl<'a> StatefulPods<'a> {
     fn create(&self, ordinal: i32, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let keeps_old_template = self.is_rolling_update() && ordinal < self.partition();
         let old_template = keeps_old_template
-            .then(|| history::template(self.current))
+            .then(|| history::template(self.current_revision))
             .flatten();
         let revision = if old_template.is_some() {
             self.current_revision_name()
@@ -342,7 +343,7 @@ impl<'a> StatefulPods<'a> {
         labels[POD_INDEX_LABEL] = json!(ordinal.to_string());
         pod["spec"]["hostname"] = json!(name);
         pod["spec"]["subdomain"] = json!(self.spec.service_name);
-        self.mount_claims(ordinal, &mut pod["spec"]);
+        self.add_claim_volumes(ordinal, &mut pod["spec"]);
         self.create_claims(ordinal, control, outcome);
         control.create(pod, outcome);
     }
@@ -355,7 +356,10 @@ fn claim_name(template: &PersistentVolumeClaim, set: &str, ordinal: i32) -> Stri
 }
 
 /// The pod's volumes, except those that have the same name as a claim template.
-fn unclaimed_volumes(volumes: &Value, templates: &[PersistentVolumeClaim]) -> Vec<Value> {
+fn volumes_without_claim_template(
+    volumes: &Value,
+    templates: &[PersistentVolumeClaim],
+) -> Vec<Value> {
     let is_claimed = |volume: &Value| {
         let mut names = templates.iter().map(|template| &template.metadata.name);
         names.any(|name| volume["name"] == json!(name))

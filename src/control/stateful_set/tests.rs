@@ -5,9 +5,10 @@ use super::*;
 use crate::control::GarbageCollector;
 use crate::control::world::{World, template};
 
-const SET: &str = "statefulsets.apps/default/db";
+const SET_KEY: &str = "statefulsets.apps/default/db";
 
-fn world(spec: Value) -> World {
+/// A world with the StatefulSet `db` of three replicas. `spec_overrides` is merged into the set's spec.
+fn world(spec_overrides: Value) -> World {
     let mut world = World::new();
     let mut set = json!({"metadata": {"name": "db", "namespace": "default"}, "spec": {
         "replicas": 3,
@@ -15,7 +16,7 @@ fn world(spec: Value) -> World {
         "selector": {"matchLabels": {"app": "db"}},
         "template": template(&json!({"app": "db"}), "db:1"),
     }});
-    json_patch::merge(&mut set["spec"], &spec);
+    json_patch::merge(&mut set["spec"], &spec_overrides);
     world.create("statefulsets.apps", set);
     world.settle(&[&StatefulSets]);
     world
@@ -24,7 +25,7 @@ fn world(spec: Value) -> World {
 /// Runs enough rounds to finish any rollout. Each round removes deleted pods, starts new pods and reconciles.
 fn run_to_completion(world: &mut World) {
     for _ in 0..20 {
-        world.end_pods();
+        world.remove_terminating_pods();
         world.run_pods();
         world.settle(&[&StatefulSets]);
     }
@@ -43,7 +44,7 @@ fn images(world: &World) -> Vec<String> {
 fn set_image(world: &mut World, image: &str) {
     let containers = json!([{"name": "c", "image": image}]);
     world.patch(
-        SET,
+        SET_KEY,
         json!({"spec": {"template": {"spec": {"containers": containers}}}}),
     );
 }
@@ -57,7 +58,7 @@ fn set_unready(world: &mut World, pod: &str) {
 }
 
 fn scale(world: &mut World, replicas: i32) {
-    world.patch(SET, json!({"spec": {"replicas": replicas}}));
+    world.patch(SET_KEY, json!({"spec": {"replicas": replicas}}));
     world.settle(&[&StatefulSets]);
 }
 
@@ -70,13 +71,14 @@ fn live_pods(world: &World) -> Vec<String> {
     pods.map(|(key, _)| key.name).collect()
 }
 
+/// Pods are created and deleted one at a time, in the order of their ordinals.
 #[test]
 fn statefulset_ordered() {
     let mut world = world(json!({}));
-    for pods in 1..=3 {
+    for pod_count in 1..=3 {
         assert_eq!(
             live_pods(&world).len(),
-            pods,
+            pod_count,
             "each pod should wait until the previous pod is ready"
         );
         world.run_pods();
@@ -103,10 +105,14 @@ fn statefulset_ordered() {
         2,
         "an unready pod should not block scaling down to zero"
     );
-    for left in [2, 1, 0] {
-        world.end_pods();
+    // In each round, the deleted pod ends, and the controller deletes the next pod.
+    for existing_pods in [2, 1, 0] {
+        world.remove_terminating_pods();
         world.settle(&[&StatefulSets]);
-        assert_eq!(live_pods(&world).len(), usize::max(left, 1) - 1);
+        assert_eq!(
+            live_pods(&world).len(),
+            usize::saturating_sub(existing_pods, 1)
+        );
     }
 }
 
@@ -122,6 +128,7 @@ fn scaling_down_halts_while_a_pod_is_not_ready() {
     assert_eq!(live_pods(&world), ["db-0", "db-1"]);
 }
 
+/// With the policy `Parallel`, scaling does not wait for pods to become ready.
 #[test]
 fn statefulset_parallel() {
     let mut world = world(json!({"podManagementPolicy": "Parallel"}));
@@ -132,28 +139,36 @@ fn statefulset_parallel() {
     assert_eq!(live_pods(&world), ["db-0"]);
 }
 
+/// A failed pod is deleted, and is created again with the same name.
 #[test]
 fn statefulset_replaces_failed() {
     let mut world = world(json!({"replicas": 1}));
     world.run_pods();
     let uid = |world: &World| world.get("pods/default/db-0").unwrap()["metadata"]["uid"].clone();
-    let before = uid(&world);
+    let old_uid = uid(&world);
     world.merge("pods/default/db-0", json!({"status": {"phase": "Failed"}}));
     world.settle(&[&StatefulSets]);
     assert_eq!(live_pods(&world), [""; 0]);
     run_to_completion(&mut world);
     assert_eq!(live_pods(&world), ["db-0"]);
-    assert_ne!(uid(&world), before);
+    assert_ne!(uid(&world), old_uid);
 }
 
+/// A new template is rolled out one pod at a time. A return to the old template reuses the old revision.
 #[test]
 fn statefulset_rolling() {
     let mut world = world(json!({}));
     run_to_completion(&mut world);
-    let first = world.get(SET).unwrap()["status"].clone();
-    assert_eq!(first["currentRevision"], first["updateRevision"]);
+    let first_status = world.get(SET_KEY).unwrap()["status"].clone();
     assert_eq!(
-        (&first["readyReplicas"], &first["updatedReplicas"]),
+        first_status["currentRevision"],
+        first_status["updateRevision"]
+    );
+    assert_eq!(
+        (
+            &first_status["readyReplicas"],
+            &first_status["updatedReplicas"]
+        ),
         (&json!(3), &json!(3))
     );
     set_image(&mut world, "db:2");
@@ -168,27 +183,31 @@ fn statefulset_rolling() {
             expected,
             "pods should be replaced one at a time, highest ordinal first"
         );
-        world.end_pods();
+        world.remove_terminating_pods();
         world.settle(&[&StatefulSets]);
         world.run_pods();
     }
     run_to_completion(&mut world);
     assert_eq!(images(&world), ["db:2"; 3]);
-    let second = world.get(SET).unwrap()["status"].clone();
-    assert_ne!(second["currentRevision"], first["currentRevision"]);
+    let second_status = world.get(SET_KEY).unwrap()["status"].clone();
+    assert_ne!(
+        second_status["currentRevision"],
+        first_status["currentRevision"]
+    );
     set_image(&mut world, "db:1");
     run_to_completion(&mut world);
-    let third = world.get(SET).unwrap()["status"].clone();
+    let third_status = world.get(SET_KEY).unwrap()["status"].clone();
     assert_eq!(
-        third["currentRevision"], first["currentRevision"],
+        third_status["currentRevision"], first_status["currentRevision"],
         "the first revision should be reused"
     );
 }
 
+/// Only the pods whose ordinal is at least `partition` get the new template.
 #[test]
 fn statefulset_partition() {
-    let rolling = json!({"rollingUpdate": {"partition": 2}});
-    let mut world = world(json!({ "updateStrategy": rolling }));
+    let strategy = json!({"rollingUpdate": {"partition": 2}});
+    let mut world = world(json!({ "updateStrategy": strategy }));
     run_to_completion(&mut world);
     set_image(&mut world, "db:2");
     run_to_completion(&mut world);
@@ -204,7 +223,7 @@ fn statefulset_partition() {
         "each pod should be recreated with its previous image"
     );
     world.patch(
-        SET,
+        SET_KEY,
         json!({"spec": {"updateStrategy": {"rollingUpdate": {"partition": 0}}}}),
     );
     run_to_completion(&mut world);
@@ -240,21 +259,26 @@ fn each_pod_gets_its_claims_and_keeps_them() {
     scale(&mut world, 1);
     run_to_completion(&mut world);
     world.settle(&[&GarbageCollector::<PersistentVolumeClaim>::default()]);
-    let left = world.cache.list::<PersistentVolumeClaim>();
-    let left = left.filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none());
-    assert_eq!(left.count(), 1, "the surplus pod's claim should be deleted");
+    let remaining_claims = world.cache.list::<PersistentVolumeClaim>();
+    let remaining_claims =
+        remaining_claims.filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none());
+    assert_eq!(
+        remaining_claims.count(),
+        1,
+        "the surplus pod's claim should be deleted"
+    );
 }
 
 /// Regression test: one reconciliation built the claims of 500 pods, which took gigabytes.
 #[test]
-fn large_claims_make_a_burst_smaller() {
+fn one_reconciliation_creates_fewer_pods_if_their_claims_are_large() {
     let annotations = json!({"a": "x".repeat(200_000)});
     let claim = json!({"metadata": {"name": "data", "annotations": annotations},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
     let spec =
         json!({"replicas": 0, "podManagementPolicy": "Parallel", "volumeClaimTemplates": [claim]});
     let mut world = world(spec);
-    world.patch(SET, json!({"spec": {"replicas": 500}}));
+    world.patch(SET_KEY, json!({"spec": {"replicas": 500}}));
     let key = ObjectKey::new("default", "db");
     let outcome = StatefulSets.reconcile(&world.cache, &key, world.now, &mut world.entropy);
     let writes = outcome.unwrap().writes.len();

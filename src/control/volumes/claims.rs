@@ -8,10 +8,10 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::super::kinds::has_finalizer;
-use super::super::patches::{at_this_version, without_finalizers};
+use super::super::patches::{remove_finalizers_patch, version_precondition};
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventBuilder, WRITER, local_path, lost};
-use crate::resource::cache::nodes::{eviction, is_ready};
+use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::resource::cache::storage::{
     CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
     SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
@@ -48,8 +48,10 @@ impl Controller for VolumeClaims {
             PersistentVolumeClaim::PREFIX => vec![change.key.clone()],
             PersistentVolume::PREFIX => {
                 let volume = cache.get::<PersistentVolume>(&change.key);
-                let owner = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
-                match owner.map(|owner| (owner.namespace.clone(), owner.name.clone())) {
+                let claim_ref = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
+                match claim_ref
+                    .map(|claim_ref| (claim_ref.namespace.clone(), claim_ref.name.clone()))
+                {
                     Some((Some(namespace), Some(name))) => vec![ObjectKey::new(namespace, name)],
                     _ => keys_where(&|claim| {
                         phase(claim) != "Bound" || volume_name(claim) == Some(name)
@@ -63,10 +65,12 @@ impl Controller for VolumeClaims {
             }
             Pod::PREFIX if change.deletion_progressed => {
                 let claims = cache.in_namespace::<PersistentVolumeClaim>(&change.key.namespace);
-                let waiting = claims.filter(|(_, claim)| {
-                    claim.metadata.deletion_timestamp.is_some() || is_on_draining_node(cache, claim)
+                // These claims wait until their last pod is gone.
+                let waiting_claims = claims.filter(|(_, claim)| {
+                    claim.metadata.deletion_timestamp.is_some()
+                        || is_on_terminating_node(cache, claim)
                 });
-                waiting.map(|(key, _)| key.clone()).collect()
+                waiting_claims.map(|(key, _)| key.clone()).collect()
             }
             _ => Vec::new(),
         }
@@ -86,7 +90,7 @@ impl Controller for VolumeClaims {
         let Some(claim) = cache.get::<PersistentVolumeClaim>(key) else {
             return Ok(Outcome::default());
         };
-        let mut sync = ClaimSync {
+        let mut reconciler = ClaimReconciler {
             cache,
             key,
             claim,
@@ -94,23 +98,23 @@ impl Controller for VolumeClaims {
             outcome: Outcome::default(),
         };
         match volume_name(claim) {
-            _ if claim.metadata.deletion_timestamp.is_some() => sync.finalize(),
-            Some(name) => sync.bind(name),
-            None => sync.find_volume(),
+            _ if claim.metadata.deletion_timestamp.is_some() => reconciler.finalize(),
+            Some(name) => reconciler.bind(name),
+            None => reconciler.find_or_provision_volume(),
         }
-        Ok(sync.outcome)
+        Ok(reconciler.outcome)
     }
 }
 
 /// Whether the claim's node has a termination notice. On such a node, the volume may move once its last pod has ended.
-fn is_on_draining_node(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
+fn is_on_terminating_node(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
     let node = annotation(&claim.metadata, SELECTED_NODE);
     let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
-    node.is_some_and(|node| eviction(node).is_some())
+    node.is_some_and(|node| termination_notice_of(node).is_some())
 }
 
 /// One reconciliation of one claim.
-pub(super) struct ClaimSync<'a> {
+pub(super) struct ClaimReconciler<'a> {
     pub(super) cache: &'a Cache,
     pub(super) key: &'a ObjectKey,
     pub(super) claim: &'a PersistentVolumeClaim,
@@ -118,12 +122,12 @@ pub(super) struct ClaimSync<'a> {
     pub(super) outcome: Outcome,
 }
 
-impl ClaimSync<'_> {
+impl ClaimReconciler<'_> {
     /// Removes the finalizer of a deleted claim as soon as no pod uses it.
     fn finalize(&mut self) {
         let meta = &self.claim.metadata;
         if has_finalizer(meta, CLAIM_PROTECTION) && users(self.cache, self.key).next().is_none() {
-            let patch = without_finalizers(meta, &[CLAIM_PROTECTION]);
+            let patch = remove_finalizers_patch(meta, &[CLAIM_PROTECTION]);
             let request = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
             self.outcome.write(request);
         }
@@ -137,16 +141,16 @@ impl ClaimSync<'_> {
         else {
             return self.on_missing_volume(name);
         };
-        let owner = volume
+        let claim_ref = volume
             .spec
             .as_ref()
             .and_then(|spec| spec.claim_ref.as_ref());
-        match owner {
-            Some(owner) if !refers_to_claim(owner, &self.claim.metadata) => {
+        match claim_ref {
+            Some(claim_ref) if !refers_to_claim(claim_ref, &self.claim.metadata) => {
                 let message = format!("volume {name:?} already bound to a different claim.");
                 self.report_waiting(Level::Warning, "FailedBinding", &message);
             }
-            Some(owner) if owner.uid.is_some() => self.sync_bound(volume),
+            Some(claim_ref) if claim_ref.uid.is_some() => self.reconcile_bound_claim(volume),
             _ => match mismatch(volume, self.claim) {
                 Some(why) => {
                     let message = format!("Cannot bind to requested volume {name:?}: {why}");
@@ -159,23 +163,24 @@ impl ClaimSync<'_> {
 
     /// Handles a claim whose volume does not exist.
     fn on_missing_volume(&mut self, name: &str) {
-        let is_own_volume = local_path::volume_name(&self.claim.metadata) == name;
+        // Whether the volume has the name that the provisioner gives to this claim's volume.
+        let is_provisioned_name = local_path::volume_name(&self.claim.metadata) == name;
         let class = class_of(self.cache, self.claim);
-        if is_own_volume
+        if is_provisioned_name
             && phase(self.claim) == "Pending"
             && class.is_some_and(|class| class.provisioner == LOCAL_PATH)
         {
             // The volume was removed because its node was lost (see `lost.rs`). Provision an empty volume.
-            return self.provision();
+            return self.reserve_or_provision();
         }
         if phase(self.claim) == "Bound" {
             let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
             let event = self
                 .events
                 .claim_event(self.claim, Level::Warning, "ClaimLost", message);
-            let lost =
+            let mark_lost =
                 WRITER.patch_status::<PersistentVolumeClaim>(self.key, json!({"phase": "Lost"}));
-            return self.outcome.write_with_event(lost, event);
+            return self.outcome.write_with_event(mark_lost, event);
         }
         if phase(self.claim) == "Pending" {
             self.report_waiting(
@@ -188,7 +193,7 @@ impl ClaimSync<'_> {
 
     /// Handles a claim and a volume that refer to each other. Updates the claim's status, expands the volume if that is
     /// allowed, and reports if the volume's node is gone.
-    fn sync_bound(&mut self, volume: &PersistentVolume) {
+    fn reconcile_bound_claim(&mut self, volume: &PersistentVolume) {
         let Some(spec) = &volume.spec else { return };
         let volume_key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
         if self.advance_move(volume, &volume_key) {
@@ -203,16 +208,17 @@ impl ClaimSync<'_> {
                 "capacity": spec.capacity,
             });
             self.clear_waiting(&mut status);
-            let bound = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
-            let is_new = phase(self.claim) == "Pending" && folder_node(volume).is_some();
-            if !is_new {
-                return self.outcome.write(bound);
+            let mark_bound = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
+            let is_newly_provisioned =
+                phase(self.claim) == "Pending" && folder_node(volume).is_some();
+            if !is_newly_provisioned {
+                return self.outcome.write(mark_bound);
             }
             let name = volume.metadata.name.as_deref().unwrap_or_default();
             let message = format!("Successfully provisioned volume {name}");
             let (level, reason) = (Level::Normal, "ProvisioningSucceeded");
             let event = self.events.claim_event(self.claim, level, reason, &message);
-            return self.outcome.write_with_event(bound, event);
+            return self.outcome.write_with_event(mark_bound, event);
         }
         let requested_bytes = requested_bytes(self.claim);
         let has_no_size_limit =
@@ -256,23 +262,24 @@ impl ClaimSync<'_> {
         let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null, RECREATED_AT: now}}});
         let patch = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
         self.outcome.write(patch);
-        self.outcome.write_with_event(self.pending_request(), event);
+        self.outcome
+            .write_with_event(self.reset_to_pending_request(), event);
         self.force_delete_volume(volume, volume_key);
     }
 
     /// The request that sets the claim back to `Pending`.
-    pub(super) fn pending_request(&self) -> Request {
+    pub(super) fn reset_to_pending_request(&self) -> Request {
         let pending = json!({"phase": "Pending", "capacity": null, "accessModes": null});
         WRITER.patch_status::<PersistentVolumeClaim>(self.key, pending)
     }
 
-    /// Removes a volume at once. Its folder stays on its node's disk.
+    /// Removes a volume at once, by clearing its finalizers. The volume's folder stays on its node's disk.
     pub(super) fn force_delete_volume(
         &mut self,
         volume: &PersistentVolume,
         volume_key: &ObjectKey,
     ) {
-        let mut patch = without_finalizers(&volume.metadata, &[]);
+        let mut patch = remove_finalizers_patch(&volume.metadata, &[]);
         patch["metadata"]["finalizers"] = Value::Null;
         self.outcome
             .write(WRITER.patch::<PersistentVolume>(volume_key, patch));
@@ -283,24 +290,24 @@ impl ClaimSync<'_> {
     }
 
     /// Handles a claim that has no volume yet.
-    fn find_volume(&mut self) {
+    fn find_or_provision_volume(&mut self) {
         let meta = &self.claim.metadata;
         let mut volumes = self.cache.list::<PersistentVolume>();
-        let reserved = volumes.find(|(_, volume)| {
-            let owner = volume
+        let reserved_volume = volumes.find(|(_, volume)| {
+            let claim_ref = volume
                 .spec
                 .as_ref()
                 .and_then(|spec| spec.claim_ref.as_ref());
-            owner.is_some_and(|owner| refers_to_claim(owner, meta))
+            claim_ref.is_some_and(|claim_ref| refers_to_claim(claim_ref, meta))
                 && volume.metadata.deletion_timestamp.is_none()
         });
-        if let Some((name, _)) = reserved {
-            let mut metadata = at_this_version(meta);
+        if let Some((volume_key, _)) = reserved_volume {
+            let mut metadata = version_precondition(meta);
             metadata.insert(
                 "annotations".into(),
                 json!({"pv.kubernetes.io/bind-completed": "yes"}),
             );
-            let patch = json!({"metadata": metadata, "spec": {"volumeName": name.name}});
+            let patch = json!({"metadata": metadata, "spec": {"volumeName": volume_key.name}});
             return self
                 .outcome
                 .write(WRITER.patch::<PersistentVolumeClaim>(self.key, patch));
@@ -310,24 +317,24 @@ impl ClaimSync<'_> {
                 default_class(self.cache.list::<StorageClass>().map(|(_, class)| &**class))
         {
             // The claim was created before there was a default class.
-            let patch =
-                json!({"metadata": at_this_version(meta), "spec": {"storageClassName": class}});
+            let patch = json!({"metadata": version_precondition(meta), "spec": {"storageClassName": class}});
             return self
                 .outcome
                 .write(WRITER.patch::<PersistentVolumeClaim>(self.key, patch));
         }
-        self.provision();
+        self.reserve_or_provision();
     }
 
     /// Reserves an available volume for the claim, or asks a provisioner to create a volume.
-    fn provision(&mut self) {
+    fn reserve_or_provision(&mut self) {
         let class = class_of(self.cache, self.claim);
-        let selected = annotation(&self.claim.metadata, SELECTED_NODE);
-        if selected.is_none() && class.is_some_and(|class| waits_for_pod(class)) {
+        let selected_node_name = annotation(&self.claim.metadata, SELECTED_NODE);
+        if selected_node_name.is_none() && class.is_some_and(|class| waits_for_pod(class)) {
             let message = "waiting for first consumer to be created before binding";
             return self.report_waiting(Level::Normal, "WaitForFirstConsumer", message);
         }
-        let node = selected.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
+        let node =
+            selected_node_name.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
         // `spec.volumeName` is immutable, so a claim that already names a volume cannot take a different volume.
         if volume_name(self.claim).is_none()
             && let Some(volume) =
@@ -361,9 +368,10 @@ impl ClaimSync<'_> {
             );
             return self.report_waiting(Level::Normal, "ExternalProvisioning", &message);
         }
-        match (selected, node) {
+        match (selected_node_name, node) {
             // Nothing to do here: the selected node creates the folder, and then the PersistentVolume.
-            (Some(_), Some(node)) if is_ready(node) && eviction(node).is_none() => {}
+            (Some(_), Some(node)) if is_ready(node) && termination_notice_of(node).is_none() => {}
+            // The selected node is gone, is not ready or will be terminated. Let another node be selected.
             (Some(_), _) => self.annotate(SELECTED_NODE, &Value::Null),
             (None, _) => match local_path::choose_node(self.cache) {
                 Some(name) => self.annotate(SELECTED_NODE, &json!(name)),
@@ -377,7 +385,7 @@ impl ClaimSync<'_> {
     }
 
     fn annotate(&mut self, name: &str, value: &Value) {
-        let mut metadata = at_this_version(&self.claim.metadata);
+        let mut metadata = version_precondition(&self.claim.metadata);
         metadata.insert("annotations".into(), json!({name: value}));
         let patch = json!({ "metadata": metadata });
         self.outcome
@@ -387,7 +395,7 @@ impl ClaimSync<'_> {
     /// Sets the `claimRef` of an available volume to this claim. A later reconciliation updates the claim, once the cache
     /// shows that this write has succeeded.
     fn reserve(&mut self, volume: &PersistentVolume) {
-        let mut metadata = at_this_version(&volume.metadata);
+        let mut metadata = version_precondition(&volume.metadata);
         metadata.insert(
             "annotations".into(),
             // Remove the move annotations that an earlier claim left on the volume.
@@ -408,7 +416,8 @@ impl ClaimSync<'_> {
             .write(WRITER.patch::<PersistentVolume>(&key, patch));
     }
 
-    /// Reports why the claim waits, once for each reason.
+    /// Reports why the claim waits, with a condition and an Event. Does nothing if the condition already has this
+    /// message.
     pub(super) fn report_waiting(&mut self, level: Level, reason: &str, message: &str) {
         let status = self.claim.status.as_ref();
         let mut conditions = status
@@ -433,7 +442,7 @@ impl ClaimSync<'_> {
         self.outcome.write_with_event(status_write, event);
     }
 
-    /// Adds the removal of the waiting condition to a patch of the status.
+    /// Extends the patch `status` so that it removes the condition that `report_waiting` has set.
     fn clear_waiting(&self, status: &mut Value) {
         let conditions = self
             .claim

@@ -12,7 +12,7 @@ use super::super::patches::controller_reference;
 use super::super::{Controller, Outcome, ReconcileError};
 use super::WRITER;
 use crate::resource::cache::pods::{is_terminated, is_terminating};
-use crate::resource::cache::storage::claimed;
+use crate::resource::cache::storage::claim_reference;
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
@@ -30,7 +30,7 @@ impl Controller for EphemeralVolumes {
             Pod::PREFIX
                 if cache
                     .get::<Pod>(&change.key)
-                    .is_some_and(|pod| has_template(pod)) =>
+                    .is_some_and(|pod| has_ephemeral_volume(pod)) =>
             {
                 vec![change.key.clone()]
             }
@@ -65,11 +65,13 @@ impl Controller for EphemeralVolumes {
                 .ephemeral
                 .as_ref()
                 .and_then(|source| source.volume_claim_template.as_ref());
-            let (Some(template), Some(claimed)) = (template, claimed(&key.name, volume)) else {
+            let (Some(template), Some(claim_reference)) =
+                (template, claim_reference(&key.name, volume))
+            else {
                 continue;
             };
-            let claim = ObjectKey::new(&key.namespace, claimed.claim);
-            if cache.get::<PersistentVolumeClaim>(&claim).is_some() {
+            let claim_key = ObjectKey::new(&key.namespace, claim_reference.claim);
+            if cache.get::<PersistentVolumeClaim>(&claim_key).is_some() {
                 continue;
             }
             let meta = template.metadata.as_ref();
@@ -77,8 +79,8 @@ impl Controller for EphemeralVolumes {
                 "apiVersion": "v1",
                 "kind": "PersistentVolumeClaim",
                 "metadata": {
-                    "name": claim.name,
-                    "namespace": claim.namespace,
+                    "name": claim_key.name,
+                    "namespace": claim_key.namespace,
                     "labels": meta.and_then(|meta| meta.labels.as_ref()),
                     "annotations": meta.and_then(|meta| meta.annotations.as_ref()),
                     "ownerReferences": [controller_reference("v1", Pod::KIND, &pod.metadata)],
@@ -86,13 +88,13 @@ impl Controller for EphemeralVolumes {
                 "spec": template.spec,
             });
             let resource = ResourceName::of::<PersistentVolumeClaim>();
-            outcome.write(WRITER.create(resource, &claim.namespace, object));
+            outcome.write(WRITER.create(resource, &claim_key.namespace, object));
         }
         Ok(outcome)
     }
 }
 
-fn has_template(pod: &Pod) -> bool {
+fn has_ephemeral_volume(pod: &Pod) -> bool {
     let mut volumes = pod
         .spec
         .iter()

@@ -22,23 +22,23 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
 use super::super::Level;
-use super::super::patches::at_this_version;
+use super::super::patches::version_precondition;
 use super::WRITER;
-use super::claims::ClaimSync;
+use super::claims::ClaimReconciler;
 use super::local_path;
 use crate::resource::ObjectKey;
-use crate::resource::cache::nodes::eviction;
+use crate::resource::cache::nodes::termination_notice_of;
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::cache::storage::{
-    FORMER_NODE, LEAVING, RECLAIM, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
+    FORMER_NODE, LEAVING, RECLAIM_POLICY, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
     folder_node, follows_pods, parse_move_id, phase, users,
 };
 
-/// How often to check whether the pods that use a volume have ended. A pod can end without being deleted, and only a
-/// deletion triggers a reconciliation of the claim.
+/// How often to check whether the pods that use a volume have ended. Polling is needed because a pod can end without
+/// being deleted, and only a pod's deletion triggers a reconciliation of the claim.
 const IN_USE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl ClaimSync<'_> {
+impl ClaimReconciler<'_> {
     /// Takes the next step of a move if the claim's volume was saved, or was just restored on the new node. Returns
     /// whether a step was taken.
     pub(super) fn advance_move(
@@ -47,6 +47,7 @@ impl ClaimSync<'_> {
         volume_key: &ObjectKey,
     ) -> bool {
         let (claim_meta, volume_meta) = (&self.claim.metadata, &volume.metadata);
+        // Only a volume that was provisioned for this claim can move.
         if volume_key.name != local_path::volume_name(claim_meta) {
             return false;
         }
@@ -57,7 +58,7 @@ impl ClaimSync<'_> {
                 if phase(self.claim) == "Pending" {
                     self.force_delete_volume(volume, volume_key);
                 } else {
-                    let pending = self.pending_request();
+                    let pending = self.reset_to_pending_request();
                     self.outcome.write(pending);
                 }
             } else {
@@ -65,25 +66,26 @@ impl ClaimSync<'_> {
                 self.annotate_claim(json!({
                     RESTORE: saved_id.to_string(),
                     FORMER_NODE: folder_node(volume),
-                    RECLAIM: spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_ref()),
+                    RECLAIM_POLICY: spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_ref()),
                     SELECTED_NODE: null,
                 }));
             }
             return true;
         }
         let is_bound = phase(self.claim) == "Bound";
-        // If the new machine also has a termination notice, there is no time to save the volume again. The object store
-        // still has the data.
+        // If the new machine also has a termination notice, there is no time to save the volume again. The new volume
+        // is then deleted below, which is safe because the object store still has the data.
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
-        let node_stays = node.is_some_and(|node| eviction(node).is_none());
-        if restore_id.is_none()
-            || !is_bound && node_stays && parse_move_id(volume_meta, RESTORE) == restore_id
-        {
+        let node_stays = node.is_some_and(|node| termination_notice_of(node).is_none());
+        let has_saved_data = parse_move_id(volume_meta, RESTORE) == restore_id;
+        let is_ready_to_bind = !is_bound && node_stays && has_saved_data;
+        if restore_id.is_none() || is_ready_to_bind {
             return false;
         }
         if is_bound {
-            self.annotate_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM: null}));
+            // The move is complete.
+            self.annotate_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM_POLICY: null}));
         } else {
             // Either the new machine will be terminated too, or the volume is stale: a node that was unreachable for a
             // long time has created the volume from an outdated version of the claim.
@@ -93,7 +95,7 @@ impl ClaimSync<'_> {
     }
 
     fn annotate_claim(&mut self, annotations: Value) {
-        let mut metadata = at_this_version(&self.claim.metadata);
+        let mut metadata = version_precondition(&self.claim.metadata);
         metadata.insert("annotations".into(), annotations);
         let patch = json!({ "metadata": metadata });
         self.outcome
@@ -112,7 +114,7 @@ impl ClaimSync<'_> {
         let Some(node) = cache.get::<Node>(&ObjectKey::new("", name)) else {
             return false;
         };
-        let notice = eviction(node);
+        let notice = termination_notice_of(node);
         let is_leaving = annotation(&volume.metadata, LEAVING).is_some();
         if is_leaving && notice.is_some() {
             let message = format!(
@@ -132,10 +134,11 @@ impl ClaimSync<'_> {
         }
         let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
         // The id of a move is the current time. The id must grow with each move, even if the clock goes back.
-        let min_move_id =
-            parse_move_id(&volume.metadata, RESTORE).map_or(0, |last| last.saturating_add(1));
+        let min_move_id = parse_move_id(&volume.metadata, RESTORE)
+            .map_or(0, |last_move_id| last_move_id.saturating_add(1));
+        // If the volume is already leaving, the notice was withdrawn. `None` then removes the annotation.
         let move_id = (!is_leaving).then(|| now.max(min_move_id).to_string());
-        let mut metadata = at_this_version(&volume.metadata);
+        let mut metadata = version_precondition(&volume.metadata);
         metadata.insert("annotations".into(), json!({ LEAVING: move_id }));
         let patch = WRITER.patch::<PersistentVolume>(volume_key, json!({ "metadata": metadata }));
         if is_leaving {

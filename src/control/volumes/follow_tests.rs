@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
-use super::local_path::{self, pending_move_id, saved_request};
+use super::local_path::{self, mark_saved_request, pending_move_id};
 use super::tests::{CLAIM, phase, run_pod_with_claim, select_node, settle, world_with_bound_claim};
 use crate::control::world::{World, key};
 use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
@@ -14,17 +14,19 @@ use crate::resource::cache::storage::{
     FOLLOW, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
 };
 
-/// A world with a claim that has `kagero.dev/follow`. The claim's folder and pod are on `n1`.
+/// A world with a claim that has `kagero.dev/follow`. The claim's folder and pod are on `n1`. Also returns the store
+/// key of the volume.
 fn world_with_following_claim() -> (World, String) {
-    let (mut world, volume) = world_with_bound_claim(None);
+    let (mut world, volume_key) = world_with_bound_claim(None);
     let follow = json!({"metadata": {"annotations": {FOLLOW: "true"}}});
     world.patch(CLAIM, follow);
     run_pod_with_claim(&mut world, "db", "n1");
     settle(&mut world);
-    (world, volume)
+    (world, volume_key)
 }
 
-fn add_notice(world: &mut World) {
+/// Gives `n1` a termination notice, and reconciles.
+fn add_termination_notice(world: &mut World) {
     let notice = TerminationNotice {
         incarnation: "first".into(),
         since: world.now,
@@ -38,17 +40,24 @@ fn add_notice(world: &mut World) {
     settle(world);
 }
 
-fn read_volume(world: &World, volume: &str) -> PersistentVolume {
-    let (_, key) = split_key(volume).unwrap();
+fn read_volume(world: &World, volume_key: &str) -> PersistentVolume {
+    let (_, key) = split_key(volume_key).unwrap();
     (**world.cache.get::<PersistentVolume>(&key).unwrap()).clone()
 }
 
-fn node_of(world: &World, volume: &str) -> String {
-    folder_node(&read_volume(world, volume)).unwrap().to_owned()
+fn node_of(world: &World, volume_key: &str) -> String {
+    folder_node(&read_volume(world, volume_key))
+        .unwrap()
+        .to_owned()
 }
 
-fn folder(world: &World, volume: &str) -> String {
-    let path = read_volume(world, volume).spec.unwrap().local.unwrap().path;
+fn folder_name(world: &World, volume_key: &str) -> String {
+    let path = read_volume(world, volume_key)
+        .spec
+        .unwrap()
+        .local
+        .unwrap()
+        .path;
     path.rsplit('/').next().unwrap().to_owned()
 }
 
@@ -58,17 +67,17 @@ fn restore_annotation(world: &World) -> Value {
 
 #[test]
 fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
-    let (mut world, volume) = world_with_following_claim();
-    add_notice(&mut world);
+    let (mut world, volume_key) = world_with_following_claim();
+    add_termination_notice(&mut world);
     assert_eq!(
-        pending_move_id(&read_volume(&world, &volume), "n1"),
+        pending_move_id(&read_volume(&world, &volume_key), "n1"),
         None,
         "the move should not begin while a pod uses the volume"
     );
-    let before = folder(&world, &volume);
+    let old_folder = folder_name(&world, &volume_key);
     world.remove("pods/default/db");
     settle(&mut world);
-    let move_id = pending_move_id(&read_volume(&world, &volume), "n1").unwrap();
+    let move_id = pending_move_id(&read_volume(&world, &volume_key), "n1").unwrap();
     assert!(
         bound_volume(&world.cache, &key("data")).is_none(),
         "no pod may begin to use the volume"
@@ -79,42 +88,48 @@ fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
         "the claim should stay bound until the volume is saved"
     );
 
-    world.submit(&saved_request(&read_volume(&world, &volume), move_id));
+    world.submit(&mark_saved_request(
+        &read_volume(&world, &volume_key),
+        move_id,
+    ));
     assert!(
         settle(&mut world).is_empty(),
         "no node should remove a folder"
     );
     assert_eq!(phase(&world, CLAIM), "Pending");
-    assert!(world.get(&volume).is_none());
+    assert!(world.get(&volume_key).is_none());
     assert_eq!(restore_annotation(&world), move_id.to_string());
 
     select_node(&mut world, "n2");
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Bound");
-    assert_eq!(node_of(&world, &volume), "n2");
+    assert_eq!(node_of(&world, &volume_key), "n2");
     assert_eq!(
         restore_annotation(&world),
         Value::Null,
         "the restore annotation should be removed after the move"
     );
     assert!(bound_volume(&world.cache, &key("data")).is_some());
-    let after = folder(&world, &volume);
-    assert_ne!(before, after, "a moved volume should get a new folder name");
+    let new_folder = folder_name(&world, &volume_key);
+    assert_ne!(
+        old_folder, new_folder,
+        "a moved volume should get a new folder name"
+    );
 }
 
 #[test]
 fn a_volume_stays_if_the_termination_notice_is_withdrawn() {
-    let (mut world, volume) = world_with_following_claim();
+    let (mut world, volume_key) = world_with_following_claim();
     world.remove("pods/default/db");
-    add_notice(&mut world);
-    assert!(pending_move_id(&read_volume(&world, &volume), "n1").is_some());
+    add_termination_notice(&mut world);
+    assert!(pending_move_id(&read_volume(&world, &volume_key), "n1").is_some());
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": {EVICTION: null}}}),
     );
     settle(&mut world);
     assert_eq!(
-        world.get(&volume).unwrap()["metadata"]["annotations"][LEAVING],
+        world.get(&volume_key).unwrap()["metadata"]["annotations"][LEAVING],
         Value::Null
     );
     assert!(bound_volume(&world.cache, &key("data")).is_some());
@@ -131,17 +146,20 @@ fn a_volume_stays_if_the_termination_notice_is_withdrawn() {
 
 #[test]
 fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
-    let (mut world, volume) = world_with_bound_claim(None);
-    add_notice(&mut world);
-    assert_eq!(pending_move_id(&read_volume(&world, &volume), "n1"), None);
+    let (mut world, volume_key) = world_with_bound_claim(None);
+    add_termination_notice(&mut world);
+    assert_eq!(
+        pending_move_id(&read_volume(&world, &volume_key), "n1"),
+        None
+    );
     let class = json!({
         "provisioner": LOCAL_PATH,
         "volumeBindingMode": "WaitForFirstConsumer",
         "parameters": {FOLLOW: "true"},
     });
-    let (mut world, volume) = world_with_bound_claim(Some(class));
-    add_notice(&mut world);
-    assert!(pending_move_id(&read_volume(&world, &volume), "n1").is_some());
+    let (mut world, volume_key) = world_with_bound_claim(Some(class));
+    add_termination_notice(&mut world);
+    assert!(pending_move_id(&read_volume(&world, &volume_key), "n1").is_some());
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": {EVICTION: null}}}),
@@ -151,9 +169,9 @@ fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
         CLAIM,
         json!({"metadata": {"annotations": {FOLLOW: "false"}}}),
     );
-    add_notice(&mut world);
+    add_termination_notice(&mut world);
     assert_eq!(
-        pending_move_id(&read_volume(&world, &volume), "n1"),
+        pending_move_id(&read_volume(&world, &volume_key), "n1"),
         None,
         "the claim's annotation should override the class's parameter"
     );
@@ -161,40 +179,53 @@ fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
 
 #[test]
 fn a_new_volume_without_the_saved_data_is_deleted() {
-    let (mut world, volume) = world_with_following_claim();
-    let old = world
+    let (mut world, volume_key) = world_with_following_claim();
+    let outdated_claim = world
         .cache
         .get::<PersistentVolumeClaim>(&key("data"))
         .unwrap()
         .clone();
-    let class = class_of(&world.cache, &old).unwrap().clone();
+    let class = class_of(&world.cache, &outdated_claim).unwrap().clone();
     world.remove("pods/default/db");
-    add_notice(&mut world);
-    let move_id = pending_move_id(&read_volume(&world, &volume), "n1").unwrap();
-    world.submit(&saved_request(&read_volume(&world, &volume), move_id));
+    add_termination_notice(&mut world);
+    let move_id = pending_move_id(&read_volume(&world, &volume_key), "n1").unwrap();
+    world.submit(&mark_saved_request(
+        &read_volume(&world, &volume_key),
+        move_id,
+    ));
     settle(&mut world);
     // A node creates a volume from an outdated version of the claim, which has no `restore` annotation.
     world.submit(&local_path::create_volume_request(
-        &old, &class, "n1", "/old",
+        &outdated_claim,
+        &class,
+        "n1",
+        "/old",
     ));
     settle(&mut world);
-    assert!(world.get(&volume).is_none());
+    assert!(world.get(&volume_key).is_none());
     assert_eq!(restore_annotation(&world), move_id.to_string());
 }
 
 #[test]
 fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_object_store() {
-    let (mut world, volume) = world_with_following_claim();
+    let (mut world, volume_key) = world_with_following_claim();
     world.remove("pods/default/db");
-    add_notice(&mut world);
-    let move_id = pending_move_id(&read_volume(&world, &volume), "n1").unwrap();
-    world.submit(&saved_request(&read_volume(&world, &volume), move_id));
+    add_termination_notice(&mut world);
+    let move_id = pending_move_id(&read_volume(&world, &volume_key), "n1").unwrap();
+    world.submit(&mark_saved_request(
+        &read_volume(&world, &volume_key),
+        move_id,
+    ));
     settle(&mut world);
-    let notice = world.get("nodes//n1").unwrap()["metadata"]["annotations"].clone();
+    let notice_annotations = world.get("nodes//n1").unwrap()["metadata"]["annotations"].clone();
     select_node(&mut world, "n2");
-    world.patch("nodes//n2", json!({"metadata": {"annotations": notice}}));
+    // `n2` gets the same termination notice as `n1`.
+    world.patch(
+        "nodes//n2",
+        json!({"metadata": {"annotations": notice_annotations}}),
+    );
     settle(&mut world);
-    assert!(world.get(&volume).is_none());
+    assert!(world.get(&volume_key).is_none());
     assert_eq!(
         restore_annotation(&world),
         move_id.to_string(),

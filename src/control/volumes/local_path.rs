@@ -9,13 +9,13 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use crate::control::patches::{at_this_version, without_finalizers};
-use crate::resource::cache::nodes::{eviction, is_ready};
+use crate::control::patches::{remove_finalizers_patch, version_precondition};
+use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::resource::cache::storage::{
     ENFORCED, FOLDER_FINALIZER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
-    PROVISIONED_BY, RECLAIM, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE, SIZE,
-    STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase,
-    requested_bytes,
+    PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE,
+    SIZE_POLICY, STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node,
+    parse_move_id, phase, requested_bytes,
 };
 use crate::resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use crate::store::View;
@@ -39,7 +39,7 @@ pub(crate) fn default_class() -> Value {
     })
 }
 
-/// The name of the volume that is made for a claim, as in Kubernetes.
+/// The name of the volume that is provisioned for a claim, as in Kubernetes.
 pub fn volume_name(claim: &ObjectMeta) -> String {
     format!("pvc-{}", claim.uid.as_deref().unwrap_or_default())
 }
@@ -48,12 +48,13 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
 /// folder name each time it is moved or recreated, so that an outdated folder is never used by mistake.
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let move_id = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
-    let move_id = move_id
-        .map(|move_id| format!("_{move_id}"))
+    // Both annotations hold a time in seconds, so the larger value is the more recent one.
+    let replaced_at = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
+    let suffix = replaced_at
+        .map(|seconds| format!("_{seconds}"))
         .unwrap_or_default();
     let (namespace, name) = (text(&claim.namespace), text(&claim.name));
-    format!("{volume}_{namespace}_{name}{move_id}")
+    format!("{volume}_{namespace}_{name}{suffix}")
 }
 
 /// The folder in the object store that holds this cluster's volumes while they move between nodes. The name contains
@@ -73,7 +74,7 @@ pub fn saved_object_name(folder: &str, claim_uid: &str, move_id: u64) -> String 
 
 /// The request that lets the scheduler choose another node for a claim. A node sends it if it cannot create the volume.
 pub fn deselect_node_request(claim: &PersistentVolumeClaim) -> Request {
-    let mut metadata = at_this_version(&claim.metadata);
+    let mut metadata = version_precondition(&claim.metadata);
     metadata.insert("annotations".into(), json!({SELECTED_NODE: null}));
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let key = ObjectKey::new(text(&claim.metadata.namespace), text(&claim.metadata.name));
@@ -88,8 +89,8 @@ pub fn pending_move_id(volume: &PersistentVolume, node: &str) -> Option<u64> {
 }
 
 /// The request that marks the volume as saved. The request fails if the volume has changed in the meantime.
-pub fn saved_request(volume: &PersistentVolume, move_id: u64) -> Request {
-    let mut metadata = at_this_version(&volume.metadata);
+pub fn mark_saved_request(volume: &PersistentVolume, move_id: u64) -> Request {
+    let mut metadata = version_precondition(&volume.metadata);
     metadata.insert("annotations".into(), json!({SAVED: move_id.to_string()}));
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), json!({"metadata": metadata}))
@@ -106,7 +107,7 @@ pub(super) fn claim_reference(claim: &ObjectMeta) -> Value {
     })
 }
 
-/// Whether this node shall make the claim's volume.
+/// Whether `node` must create the claim's volume.
 pub fn should_provision(claim: &PersistentVolumeClaim, node: &str) -> bool {
     let meta = &claim.metadata;
     annotation(meta, SELECTED_NODE) == Some(node)
@@ -116,19 +117,19 @@ pub fn should_provision(claim: &PersistentVolumeClaim, node: &str) -> bool {
 }
 
 /// The size limit of the claim's folder, in bytes; `None` if the class does not enforce sizes.
-pub fn claimed_size(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<u64> {
-    let value = class.parameters.as_ref()?.get(SIZE)?;
+pub fn size_limit_for_claim(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<u64> {
+    let value = class.parameters.as_ref()?.get(SIZE_POLICY)?;
     (value == ENFORCED).then(|| requested_bytes(claim))
 }
 
 /// The size in bytes that a volume's folder may not exceed; `None` if it has no limit.
 pub fn enforced_size(volume: &PersistentVolume) -> Option<u64> {
-    let is_enforced = annotation(&volume.metadata, SIZE) == Some(ENFORCED);
+    let is_enforced = annotation(&volume.metadata, SIZE_POLICY) == Some(ENFORCED);
     let capacity = volume.spec.as_ref()?.capacity.as_ref();
     is_enforced.then(|| bytes(capacity))
 }
 
-/// Creates the volume whose folder is at `path` on `node`.
+/// The request that creates the volume whose folder is at `path` on `node`.
 pub fn create_volume_request(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
@@ -139,7 +140,7 @@ pub fn create_volume_request(
     let resources = spec.and_then(|spec| spec.resources.as_ref());
     let parameters = class.parameters.as_ref();
     let mut annotations = json!({PROVISIONED_BY: LOCAL_PATH});
-    for name in [NODE_LOST, SIZE] {
+    for name in [NODE_LOST, SIZE_POLICY] {
         if let Some(value) = parameters.and_then(|parameters| parameters.get(name)) {
             // Copy these parameters to the volume, because they are needed later, when the class may be gone.
             annotations[name] = json!(value);
@@ -150,7 +151,8 @@ pub fn create_volume_request(
             annotations[name] = json!(value);
         }
     }
-    let policy = annotation(&claim.metadata, RECLAIM).or(class.reclaim_policy.as_deref());
+    let reclaim_policy =
+        annotation(&claim.metadata, RECLAIM_POLICY).or(class.reclaim_policy.as_deref());
     let hostname_term =
         json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let object = json!({
@@ -167,7 +169,7 @@ pub fn create_volume_request(
             "claimRef": claim_reference(&claim.metadata),
             "local": {"path": path},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [hostname_term]}]}},
-            "persistentVolumeReclaimPolicy": policy,
+            "persistentVolumeReclaimPolicy": reclaim_policy,
             "storageClassName": class.metadata.name,
             "volumeMode": "Filesystem",
         },
@@ -192,7 +194,7 @@ pub enum FolderAction {
     Keep,
 }
 
-/// What this node shall do now with a volume's folder; `None` if nothing.
+/// What `node` must do now with a volume's folder; `None` if there is nothing to do.
 pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderAction> {
     let meta = &volume.metadata;
     let has_finalizer = |name: &str| {
@@ -204,25 +206,26 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
     let is_cleanup_due = meta.deletion_timestamp.is_some()
         && has_finalizer(FOLDER_FINALIZER)
         && !has_finalizer(VOLUME_PROTECTION);
-    let policy = volume
+    let reclaim_policy = volume
         .spec
         .as_ref()?
         .persistent_volume_reclaim_policy
         .as_deref();
-    (is_cleanup_due && folder_node(volume) == Some(node)).then_some(match policy {
+    (is_cleanup_due && folder_node(volume) == Some(node)).then_some(match reclaim_policy {
         Some("Delete") => FolderAction::Remove,
         _ => FolderAction::Keep,
     })
 }
 
-/// Removes the finalizer of a volume after its node has carried out the [`FolderAction`].
+/// The request that removes a volume's folder finalizer, after the volume's node has carried out the [`FolderAction`].
 pub fn remove_finalizer_request(volume: &PersistentVolume) -> Request {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    let patch = without_finalizers(&volume.metadata, &[FOLDER_FINALIZER]);
+    let patch = remove_finalizers_patch(&volume.metadata, &[FOLDER_FINALIZER]);
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), patch)
 }
 
-/// Chooses a node for a claim that does not wait for a pod: the ready node with the fewest volumes.
+/// Chooses a node for a claim whose class binds immediately, without waiting for a pod. The choice is the ready node
+/// with the fewest volumes.
 pub(super) fn choose_node(cache: &Cache) -> Option<String> {
     let volume_count = |node: &str| {
         let volumes = cache.list::<PersistentVolume>();
@@ -232,9 +235,9 @@ pub(super) fn choose_node(cache: &Cache) -> Option<String> {
     };
     let is_cordoned =
         |node: &Node| node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    let nodes = cache
-        .list::<Node>()
-        .filter(|(_, node)| is_ready(node) && !is_cordoned(node) && eviction(node).is_none());
+    let nodes = cache.list::<Node>().filter(|(_, node)| {
+        is_ready(node) && !is_cordoned(node) && termination_notice_of(node).is_none()
+    });
     let nodes = nodes.map(|(key, _)| key.name.clone());
     nodes.max_by_key(|name| Reverse(volume_count(name)))
 }

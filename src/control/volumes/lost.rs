@@ -16,7 +16,7 @@ const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The decision about a claim's volume.
 pub(super) enum Verdict {
-    /// The volume's node exists, so nothing needs to be done.
+    /// The volume's node does not count as lost, so nothing needs to be done.
     Available,
     /// The node is not ready. Check again after this time.
     RecheckAfter(Duration),
@@ -26,6 +26,7 @@ pub(super) enum Verdict {
     Recreate(String),
 }
 
+/// Checks whether the volume's node is lost, and decides what happens to the claim.
 pub(super) fn check_node(
     cache: &Cache,
     claim: &PersistentVolumeClaim,
@@ -42,10 +43,10 @@ pub(super) fn check_node(
     let node_state = match cache.get::<Node>(&ObjectKey::new("", name)) {
         Some(node) if is_ready(node) || !should_recreate => return Verdict::Available,
         Some(node) => {
-            let since =
+            let unready_since =
                 condition(node, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
-            let unready_for = since.map_or(Duration::ZERO, |since| {
-                Duration::try_from(now.duration_since(since.0)).unwrap_or_default()
+            let unready_for = unready_since.map_or(Duration::ZERO, |unready_since| {
+                Duration::try_from(now.duration_since(unready_since.0)).unwrap_or_default()
             });
             if unready_for < NODE_LOST_TIMEOUT {
                 return Verdict::RecheckAfter(NODE_LOST_TIMEOUT.saturating_sub(unready_for));

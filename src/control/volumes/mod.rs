@@ -1,4 +1,5 @@
-//! Storage that outlives its pods: gives claims their volumes, and reclaims volumes without a claim.
+//! Storage that outlives its pods: binds PersistentVolumeClaims ("claims") to PersistentVolumes ("volumes"), and
+//! reclaims a volume after its claim is deleted.
 //!
 //! [`VolumeClaims`] corresponds to Kubernetes' volume binder and claim protection. [`Volumes`] corresponds to
 //! Kubernetes' volume controller and volume protection.

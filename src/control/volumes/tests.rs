@@ -12,7 +12,7 @@ use crate::control::Bootstrap;
 use crate::control::world::{World, key};
 use crate::resource::ObjectKey;
 use crate::resource::cache::storage::{
-    ENFORCED, NODE_LOST, RECREATE_EMPTY, SELECTED_NODE, SIZE, class_of,
+    ENFORCED, NODE_LOST, RECREATE_EMPTY, SELECTED_NODE, SIZE_POLICY, class_of,
 };
 
 pub(super) const CLAIM: &str = "persistentvolumeclaims/default/data";
@@ -46,7 +46,7 @@ fn claim(overrides: Value) -> Value {
     json!({"metadata": {"name": "data", "namespace": "default"}, "spec": spec})
 }
 
-fn host_volume(name: &str, size: &str, overrides: Value) -> Value {
+fn host_path_volume(name: &str, size: &str, overrides: Value) -> Value {
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
         "capacity": {"storage": size},
@@ -71,8 +71,10 @@ pub(super) fn settle(world: &mut World) -> Vec<String> {
             .collect();
         for node in &nodes {
             for (_, claim) in cache.list::<PersistentVolumeClaim>() {
-                let name = ObjectKey::new("", local_path::volume_name(&claim.metadata));
-                if should_provision(claim, node) && cache.get::<PersistentVolume>(&name).is_none() {
+                let volume_key = ObjectKey::new("", local_path::volume_name(&claim.metadata));
+                if should_provision(claim, node)
+                    && cache.get::<PersistentVolume>(&volume_key).is_none()
+                {
                     let class = class_of(&cache, claim).unwrap();
                     requests.push(local_path::create_volume_request(
                         claim,
@@ -80,7 +82,7 @@ pub(super) fn settle(world: &mut World) -> Vec<String> {
                         node,
                         &format!(
                             "/{node}/{}",
-                            local_path::folder_name(&name.name, &claim.metadata)
+                            local_path::folder_name(&volume_key.name, &claim.metadata)
                         ),
                     ));
                 }
@@ -125,17 +127,18 @@ pub(super) fn select_node(world: &mut World, node: &str) {
     );
 }
 
-/// A world with one claim that is bound to a folder on `n1`.
+/// A world with one claim whose volume is a folder on `n1`. The claim uses `class`, or the default StorageClass if
+/// `class` is `None`. Also returns the store key of the volume.
 pub(super) fn world_with_bound_claim(class: Option<Value>) -> (World, String) {
     let mut world = world(&["n1", "n2"]);
-    let name = class.map(|mut class| {
-        class["metadata"] = json!({"name": "own"});
+    let class_name = class.map(|mut class| {
+        class["metadata"] = json!({"name": "custom"});
         world.create("storageclasses.storage.k8s.io", class);
-        "own"
+        "custom"
     });
     let uid = world.create(
         "persistentvolumeclaims",
-        claim(json!({"storageClassName": name})),
+        claim(json!({"storageClassName": class_name})),
     );
     settle(&mut world);
     select_node(&mut world, "n1");
@@ -153,8 +156,13 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     );
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");
-    let why = "WaitForFirstConsumer waiting for first consumer to be created before binding";
-    assert_eq!(world.events, [why], "the Event should be written once");
+    let expected_event =
+        "WaitForFirstConsumer waiting for first consumer to be created before binding";
+    assert_eq!(
+        world.events,
+        [expected_event],
+        "the Event should be written once"
+    );
     select_node(&mut world, "n2");
     settle(&mut world);
     let claim = world.get(CLAIM).unwrap();
@@ -219,7 +227,7 @@ fn a_larger_storage_request_expands_the_volume_and_the_claim() {
 }
 
 #[test]
-fn a_claim_whose_node_is_gone_waits_for_it() {
+fn a_claim_waits_for_its_lost_node_to_return() {
     let (mut world, volume) = world_with_bound_claim(None);
     world.remove("nodes//n1");
     settle(&mut world);
@@ -258,15 +266,19 @@ fn a_claim_on_a_lost_node_gets_an_empty_volume_with_recreate_empty() {
         "parameters": {NODE_LOST: RECREATE_EMPTY},
     });
     let (mut world, volume) = world_with_bound_claim(Some(class));
-    let silent = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
-    world.merge("nodes//n1", json!({"status": {"conditions": [silent]}}));
+    let unknown_condition =
+        json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
+    world.merge(
+        "nodes//n1",
+        json!({"status": {"conditions": [unknown_condition]}}),
+    );
     settle(&mut world);
     assert_eq!(
         phase(&world, CLAIM),
         "Bound",
         "the claim should stay bound before the timeout"
     );
-    world.pass(Duration::from_secs(301));
+    world.advance_clock(Duration::from_secs(301));
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");
     assert!(world.get(&volume).is_none());
@@ -293,7 +305,10 @@ fn a_volume_keeps_the_size_setting_of_its_class() {
             "parameters": parameters,
         })
     };
-    for (parameters, expected) in [(json!({}), None), (json!({SIZE: ENFORCED}), Some(1 << 30))] {
+    for (parameters, expected) in [
+        (json!({}), None),
+        (json!({SIZE_POLICY: ENFORCED}), Some(1 << 30)),
+    ] {
         let (world, volume) = world_with_bound_claim(Some(class(parameters)));
         let volume: PersistentVolume = serde_json::from_value(world.get(&volume).unwrap()).unwrap();
         assert_eq!(local_path::enforced_size(&volume), expected);
@@ -315,7 +330,7 @@ fn a_claim_takes_the_smallest_free_volume_that_fits() {
             json!({"claimRef": {"namespace": "default", "name": "another"}}),
         ),
     ] {
-        world.create("persistentvolumes", host_volume(name, size, overrides));
+        world.create("persistentvolumes", host_path_volume(name, size, overrides));
     }
     world.create(
         "persistentvolumeclaims",
@@ -339,21 +354,27 @@ fn a_claim_takes_the_smallest_free_volume_that_fits() {
 }
 
 #[test]
-fn volumes_and_claims_that_name_each_other_are_bound() {
+fn a_claim_and_a_volume_are_bound_if_either_names_the_other() {
     let mut world = world(&["n1"]);
-    let owner = json!({"claimRef": {"namespace": "default", "name": "data"}});
-    world.create("persistentvolumes", host_volume("mine", "5Gi", owner));
-    world.create("persistentvolumes", host_volume("fits", "1Gi", json!({})));
+    let reserved_for_claim = json!({"claimRef": {"namespace": "default", "name": "data"}});
+    world.create(
+        "persistentvolumes",
+        host_path_volume("mine", "5Gi", reserved_for_claim),
+    );
+    world.create(
+        "persistentvolumes",
+        host_path_volume("fits", "1Gi", json!({})),
+    );
     world.create(
         "persistentvolumeclaims",
         claim(json!({"storageClassName": "manual"})),
     );
     settle(&mut world);
     assert_eq!(world.get(CLAIM).unwrap()["spec"]["volumeName"], "mine");
-    let named = json!({"storageClassName": "manual", "volumeName": "fits"});
-    let mut other = claim(named);
-    other["metadata"]["name"] = json!("other");
-    world.create("persistentvolumeclaims", other);
+    let spec_with_volume_name = json!({"storageClassName": "manual", "volumeName": "fits"});
+    let mut other_claim = claim(spec_with_volume_name);
+    other_claim["metadata"]["name"] = json!("other");
+    world.create("persistentvolumeclaims", other_claim);
     settle(&mut world);
     assert_eq!(
         phase(&world, "persistentvolumeclaims/default/other"),

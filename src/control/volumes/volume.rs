@@ -7,7 +7,7 @@ use rand::RngCore;
 use serde_json::json;
 
 use super::super::kinds::has_finalizer;
-use super::super::patches::without_finalizers;
+use super::super::patches::remove_finalizers_patch;
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventBuilder, WRITER, local_path};
 use crate::resource::cache::storage::{
@@ -35,18 +35,21 @@ impl Controller for Volumes {
         match change.prefix.as_str() {
             PersistentVolume::PREFIX => vec![change.key.clone()],
             PersistentVolumeClaim::PREFIX => {
-                let provisioned_key = ObjectKey::new("", format!("pvc-{}", change.uid));
-                if cache.get::<PersistentVolume>(&provisioned_key).is_some() {
-                    return vec![provisioned_key];
+                let provisioned_volume_key = ObjectKey::new("", format!("pvc-{}", change.uid));
+                if cache
+                    .get::<PersistentVolume>(&provisioned_volume_key)
+                    .is_some()
+                {
+                    return vec![provisioned_volume_key];
                 }
                 let (namespace, name) = (Some(&change.key.namespace), Some(&change.key.name));
                 keys_where(&|volume| {
-                    let owner = volume
+                    let claim_ref = volume
                         .spec
                         .as_ref()
                         .and_then(|spec| spec.claim_ref.as_ref());
-                    owner.is_some_and(|owner| {
-                        (owner.namespace.as_ref(), owner.name.as_ref()) == (namespace, name)
+                    claim_ref.is_some_and(|claim_ref| {
+                        (claim_ref.namespace.as_ref(), claim_ref.name.as_ref()) == (namespace, name)
                     })
                 })
             }
@@ -77,7 +80,7 @@ impl Controller for Volumes {
             return Ok(outcome);
         };
         let mut events = EventBuilder { now, entropy };
-        let phase = phase(cache, key, volume);
+        let phase = compute_phase(cache, key, volume);
         if volume.metadata.deletion_timestamp.is_some() {
             finalize(cache, key, volume, phase, &mut events, &mut outcome);
             return Ok(outcome);
@@ -93,9 +96,10 @@ impl Controller for Volumes {
     }
 }
 
-/// The volume's phase, which depends on its claim.
-fn phase(cache: &Cache, key: &ObjectKey, volume: &PersistentVolume) -> &'static str {
-    let Some(owner) = volume
+/// The phase that the volume should have. A `claimRef` without a UID only reserves the volume for a claim name, so
+/// such a volume is not `Bound` yet.
+fn compute_phase(cache: &Cache, key: &ObjectKey, volume: &PersistentVolume) -> &'static str {
+    let Some(claim_ref) = volume
         .spec
         .as_ref()
         .and_then(|spec| spec.claim_ref.as_ref())
@@ -103,12 +107,12 @@ fn phase(cache: &Cache, key: &ObjectKey, volume: &PersistentVolume) -> &'static 
         return "Available";
     };
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let claim = ObjectKey::new(text(&owner.namespace), text(&owner.name));
+    let claim = ObjectKey::new(text(&claim_ref.namespace), text(&claim_ref.name));
     let claim = cache.get::<PersistentVolumeClaim>(&claim);
-    match claim.filter(|claim| refers_to_claim(owner, &claim.metadata)) {
-        Some(claim) if volume_name(claim) == Some(&key.name) && owner.uid.is_some() => "Bound",
+    match claim.filter(|claim| refers_to_claim(claim_ref, &claim.metadata)) {
+        Some(claim) if volume_name(claim) == Some(&key.name) && claim_ref.uid.is_some() => "Bound",
         Some(claim) if volume_name(claim).is_none_or(|name| name == key.name) => "Available",
-        None if owner.uid.is_none() => "Available",
+        None if claim_ref.uid.is_none() => "Available",
         _ => "Released",
     }
 }
@@ -125,7 +129,7 @@ fn finalize(
 ) {
     let meta = &volume.metadata;
     if phase != "Bound" && has_finalizer(meta, VOLUME_PROTECTION) {
-        let patch = without_finalizers(meta, &[VOLUME_PROTECTION]);
+        let patch = remove_finalizers_patch(meta, &[VOLUME_PROTECTION]);
         return outcome.write(WRITER.patch::<PersistentVolume>(key, patch));
     }
     let node = folder_node(volume).unwrap_or_default();
@@ -140,7 +144,8 @@ fn finalize(
     }
 }
 
-/// Applies the volume's reclaim policy after its claim is gone. Returns whether there was something to do.
+/// Applies the volume's reclaim policy after its claim is gone. Returns true if the volume is deleted or has the phase
+/// `Failed`, and false if the volume should stay as `Released`.
 fn reclaim(
     key: &ObjectKey,
     volume: &PersistentVolume,
@@ -169,8 +174,8 @@ fn reclaim(
     if volume_phase(volume) != "Failed" {
         let event = events.volume_event(volume, Level::Warning, reason, message);
         let status = json!({"phase": "Failed", "reason": reason, "message": message});
-        let failed = WRITER.patch_status::<PersistentVolume>(key, status);
-        outcome.write_with_event(failed, event);
+        let mark_failed = WRITER.patch_status::<PersistentVolume>(key, status);
+        outcome.write_with_event(mark_failed, event);
     }
     true
 }

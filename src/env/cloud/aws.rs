@@ -27,8 +27,8 @@ use tokio::sync::Mutex;
 
 use super::web::{self, API_TIMEOUT, METADATA_TIMEOUT, Web};
 use super::{
-    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
-    registries,
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin,
+    StartAnswer, registries,
 };
 use crate::env::clock::Clock;
 
@@ -274,7 +274,11 @@ impl Aws {
         answer.ok_or_error().map(Some)
     }
 
-    async fn read_with_session(&self, url: &str, session_token: &str) -> Result<web::Answer, CloudError> {
+    async fn read_with_session(
+        &self,
+        url: &str,
+        session_token: &str,
+    ) -> Result<web::Answer, CloudError> {
         let request = self
             .web
             .get(url)
@@ -289,7 +293,8 @@ impl Aws {
         let cached = self.credentials.borrow().clone();
         let is_fresh = |credentials: &Rc<RoleCredentials>| {
             let time_left = credentials.expiration.duration_since(now);
-            Duration::try_from(time_left).is_ok_and(|time_left| time_left > CREDENTIALS_RENEWAL_MARGIN)
+            Duration::try_from(time_left)
+                .is_ok_and(|time_left| time_left > CREDENTIALS_RENEWAL_MARGIN)
         };
         if let Some(credentials) = cached.filter(is_fresh) {
             return Ok(credentials);
@@ -353,7 +358,10 @@ impl Aws {
         AwsAuthorizer::new(&credential, service.trim_start_matches("api."), region)
             .try_authorize(&mut signed_request, None)
             .map_err(|error| to_cloud_error(&error))?;
-        let request = self.web.post(&url).headers(signed_request.headers().clone());
+        let request = self
+            .web
+            .post(&url)
+            .headers(signed_request.headers().clone());
         self.web.send(request.body(body), API_TIMEOUT).await
     }
 
@@ -490,7 +498,7 @@ impl Cloud for Aws {
         Ok(Some(machines))
     }
 
-    async fn start(&self, machine: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
         if let Some(set) = machine.set_to_grow() {
             return self.grow(set).await;
         }
@@ -502,16 +510,16 @@ impl Cloud for Aws {
             .call_api(EC2_API, "StartInstances", &[("InstanceId.1", id)])
             .await?;
         if answer.status.is_success() {
-            return Ok(Started::Yes);
+            return Ok(StartAnswer::Yes);
         }
         let ApiError { code, message } = parse_error(&answer);
         let text = format!("{code}: {message}");
         match code.as_str() {
             "InsufficientInstanceCapacity" | "InsufficientHostCapacity" | "SpotMaxPriceTooLow" => {
-                Ok(Started::NoCapacity(text))
+                Ok(StartAnswer::NoCapacity(text))
             }
             // Only EC2 itself can restart an instance that it has interrupted.
-            "IncorrectSpotRequestState" => Ok(Started::ByCloud(text)),
+            "IncorrectSpotRequestState" => Ok(StartAnswer::ByCloud(text)),
             _ => Err(answer.to_error()),
         }
     }

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep};
 use super::scale_set::ScaleSet;
 use super::web::{self, API_TIMEOUT, METADATA_TIMEOUT, Web};
 use super::{
-    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
-    registries,
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin,
+    StartAnswer, registries,
 };
 use crate::env::clock::Clock;
 
@@ -339,7 +339,7 @@ impl Azure {
     }
 
     /// Waits for the result of a start. Azure accepts the request first, and checks for capacity later.
-    async fn wait_for_start(&self, answer: &web::Answer) -> Result<Started, CloudError> {
+    async fn wait_for_start(&self, answer: &web::Answer) -> Result<StartAnswer, CloudError> {
         let operation = answer.headers.get("azure-asyncoperation");
         let operation = operation.and_then(|operation| operation.to_str().ok());
         // The token must not be sent to any other host than the API.
@@ -354,11 +354,11 @@ impl Azure {
             match state["status"].as_str() {
                 Some("InProgress") => sleep(START_POLL_INTERVAL).await,
                 Some("Failed" | "Canceled") => return start_error(&state["error"]),
-                _ => return Ok(Started::Yes),
+                _ => return Ok(StartAnswer::Yes),
             }
         }
         // The machine is still starting. If the start fails, the next listing shows it as stopped.
-        Ok(Started::Yes)
+        Ok(StartAnswer::Yes)
     }
 }
 
@@ -400,23 +400,23 @@ fn has_failed_provisioning(status_codes: &[String]) -> bool {
 }
 
 /// Interprets the immediate response to a start request.
-fn start_result(answer: &web::Answer) -> Result<Started, CloudError> {
+fn start_result(answer: &web::Answer) -> Result<StartAnswer, CloudError> {
     if answer.status.is_success() {
-        return Ok(Started::Yes);
+        return Ok(StartAnswer::Yes);
     }
     let error: Value = answer.json().unwrap_or_default();
     start_error(&error["error"]).map_err(|_| answer.to_error())
 }
 
 /// Interprets an API error in response to a start.
-fn start_error(error: &Value) -> Result<Started, CloudError> {
+fn start_error(error: &Value) -> Result<StartAnswer, CloudError> {
     let code = error["code"].as_str().unwrap_or_default();
     let message = error["message"].as_str().unwrap_or_default();
     let text = format!("{code}: {message}");
     match code {
-        _ if NO_CAPACITY_CODES.contains(&code) => Ok(Started::NoCapacity(text)),
+        _ if NO_CAPACITY_CODES.contains(&code) => Ok(StartAnswer::NoCapacity(text)),
         // A later update of the same scale set has replaced this request, and includes its change.
-        "OperationPreempted" => Ok(Started::Yes),
+        "OperationPreempted" => Ok(StartAnswer::Yes),
         _ => Err(CloudError(text)),
     }
 }
@@ -517,7 +517,9 @@ impl Cloud for Azure {
             "{}/subscriptions/{subscription_id}/resourceGroups/{resource_group_name}/providers/Microsoft.Compute",
             self.urls.api
         );
-        let sets = self.list(format!("{compute_url}/virtualMachineScaleSets?{API_VERSION}"));
+        let sets = self.list(format!(
+            "{compute_url}/virtualMachineScaleSets?{API_VERSION}"
+        ));
         // In a cluster without scale sets, the identity need not have permission to list them.
         let mut sets = sets.await?.unwrap_or_default();
         sets.retain(|set| set.pool().is_some());
@@ -571,7 +573,7 @@ impl Cloud for Azure {
         Ok(Some(machines))
     }
 
-    async fn start(&self, machine: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
         if let Some(set) = machine.set_to_grow() {
             return start_result(&self.resize(set, 1).await?);
         }

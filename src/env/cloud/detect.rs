@@ -52,7 +52,10 @@ pub fn provider(dmi_dir: &Path) -> Option<Provider> {
 }
 
 /// Connects to a cloud. Retries for a while, because the metadata service may not answer right after a boot.
-pub async fn connect(provider: Provider, clock: Rc<dyn Clock>) -> Result<CloudAndMachineId, CloudError> {
+pub async fn connect(
+    provider: Provider,
+    clock: Rc<dyn Clock>,
+) -> Result<CloudAndMachineId, CloudError> {
     let started_at = Instant::now();
     let web = Web::new()?;
     loop {
@@ -98,7 +101,11 @@ mod tests {
     #[test]
     fn the_cloud_is_detected_from_the_firmware() {
         for (file, text, expected) in [
-            ("chassis_asset_tag", AZURE_CHASSIS_TAG, Some(Provider::Azure)),
+            (
+                "chassis_asset_tag",
+                AZURE_CHASSIS_TAG,
+                Some(Provider::Azure),
+            ),
             ("sys_vendor", "Amazon EC2", Some(Provider::Aws)),
             ("bios_version", "4.11.amazon", Some(Provider::Aws)),
             ("product_name", "Google Compute Engine", Some(Provider::Gcp)),

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::scale_set::ScaleSet;
 use super::web::{self, API_TIMEOUT, METADATA_TIMEOUT, Web};
 use super::{
-    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
-    registries,
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin,
+    StartAnswer, registries,
 };
 
 /// The prefix of a machine's id in Kubernetes' `spec.providerID`. The full id is `gce://PROJECT/ZONE/NAME`.
@@ -236,7 +236,9 @@ impl Gcp {
         for _ in 0..PAGES_MAX {
             let token = next.take();
             let page_query = token.map_or_else(String::new, |token| format!("&pageToken={token}"));
-            let answer = self.call_api(self.web.get(&format!("{url}{page_query}"))).await?;
+            let answer = self
+                .call_api(self.web.get(&format!("{url}{page_query}")))
+                .await?;
             if answer.status == StatusCode::FORBIDDEN && collection == GROUPS_COLLECTION {
                 break; // not an error: the account may be limited to machines outside scale sets
             }
@@ -292,7 +294,7 @@ impl Gcp {
     }
 
     /// Increases a scale set's size by one.
-    async fn grow(&self, set: &str) -> Result<Started, CloudError> {
+    async fn grow(&self, set: &str) -> Result<StartAnswer, CloudError> {
         let _guard = self.resize_lock.lock().await;
         let url = self.group_url(set);
         let group: Group = self
@@ -305,11 +307,11 @@ impl Gcp {
         self.call_api(resize)
             .await?
             .ok_or_error()
-            .map(|_| Started::Yes)
+            .map(|_| StartAnswer::Yes)
     }
 
     /// Why a scale set has not created its next machine, if there was an error. The set retries automatically.
-    async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
+    async fn last_launch_result(&self, set: &str) -> Result<StartAnswer, CloudError> {
         let url = format!("{}/listManagedInstances", self.group_url(set));
         let answer = self.call_api(self.web.post(&url).body("")).await?;
         let list: Value = answer.ok_or_error()?.json()?;
@@ -320,7 +322,7 @@ impl Gcp {
         });
         let mut errors = pending_machines.map(|machine| &machine["lastAttempt"]["errors"]);
         let error = errors.find(|error| error["errors"][0].is_object());
-        error.map_or(Ok(Started::Yes), start_error)
+        error.map_or(Ok(StartAnswer::Yes), start_error)
     }
 
     /// Starts or stops a machine. The answer describes the long-running operation that Google has begun.
@@ -359,7 +361,7 @@ fn last_segment(path: &str) -> &str {
 }
 
 /// Interprets an API error in response to a start.
-fn start_error(error: &Value) -> Result<Started, CloudError> {
+fn start_error(error: &Value) -> Result<StartAnswer, CloudError> {
     let first = &error["errors"][0];
     let code = first["code"].as_str().or_else(|| first["reason"].as_str());
     let code = code.unwrap_or_default();
@@ -368,7 +370,7 @@ fn start_error(error: &Value) -> Result<Started, CloudError> {
         .or_else(|| error["message"].as_str());
     let text = format!("{code}: {}", message.unwrap_or_default());
     if NO_CAPACITY_CODES.contains(&code) {
-        Ok(Started::NoCapacity(text))
+        Ok(StartAnswer::NoCapacity(text))
     } else {
         Err(CloudError(text))
     }
@@ -391,7 +393,8 @@ impl Cloud for Gcp {
             return Ok(Some(Notice::Termination { within }));
         }
         self.preempted_at.set(None);
-        let maintenance = read_metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
+        let maintenance =
+            read_metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
         Ok(match maintenance.as_str() {
             // Most machines get this warning an hour before the maintenance, but the response contains no time.
             "TERMINATE_ON_HOST_MAINTENANCE" | "MIGRATE_ON_HOST_MAINTENANCE" => Some(Notice::AtRisk),
@@ -437,7 +440,7 @@ impl Cloud for Gcp {
         Ok(Some(machines))
     }
 
-    async fn start(&self, machine: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
         if let Some(set) = machine.set_to_grow() {
             return self.grow(set).await;
         }
@@ -468,7 +471,7 @@ impl Cloud for Gcp {
         }
         match operation.get("error") {
             Some(error) => start_error(error),
-            None => Ok(Started::Yes),
+            None => Ok(StartAnswer::Yes),
         }
     }
 

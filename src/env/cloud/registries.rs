@@ -18,7 +18,8 @@ pub async fn pull_secret(
     image: &str,
     secrets: &[Vec<u8>],
 ) -> Result<Option<Vec<u8>>, CloudError> {
-    let has_own_password = credentials_of(secrets).is_ok_and(|credentials| credentials.password(image).is_some());
+    let has_own_password =
+        credentials_of(secrets).is_ok_and(|credentials| credentials.password(image).is_some());
     let Some(image) = image
         .parse::<Reference>()
         .ok()
@@ -42,7 +43,10 @@ pub(super) fn ecr_region(host: &str) -> Option<&str> {
         .split_once(".dkr.ecr.")?;
     // Accept only region names such as `eu-west-1`. Any AWS customer can create hosts under names like `s3-eu-west-1`.
     let (region_prefix, _) = region.split_once('-')?;
-    let is_valid_prefix = region_prefix.len() == 2 && region_prefix.bytes().all(|letter| letter.is_ascii_lowercase());
+    let is_valid_prefix = region_prefix.len() == 2
+        && region_prefix
+            .bytes()
+            .all(|letter| letter.is_ascii_lowercase());
     // Other companies operate `amazonaws.com.cn`, so that domain is accepted only together with a Chinese region.
     let domain_matches_region = china_host.is_some() == (region_prefix == "cn");
     (is_valid_prefix && domain_matches_region && !region.contains('.')).then_some(region)

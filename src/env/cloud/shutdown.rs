@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, RegistryLogin, Started};
+use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, RegistryLogin, StartAnswer};
 use crate::env::clock::Clock;
 
 /// Where systemd writes a shutdown that is planned for later.
@@ -97,7 +97,7 @@ impl Cloud for WithShutdownNotices {
         self.cloud.machines().await
     }
 
-    async fn start(&self, machine: &Machine) -> Result<Started, CloudError> {
+    async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
         self.cloud.start(machine).await
     }
 
@@ -122,7 +122,10 @@ mod tests {
         let cloud = WithShutdownNotices::new(Rc::new(NoCloud), clock.clone(), &file);
         assert_eq!(cloud.notice().await, Ok(None));
         let shutdown_time = clock.wall() + Duration::from_secs(300);
-        let text = format!("USEC={}\nWARN_WALL=1\nMODE=poweroff\n", shutdown_time.as_microsecond());
+        let text = format!(
+            "USEC={}\nWARN_WALL=1\nMODE=poweroff\n",
+            shutdown_time.as_microsecond()
+        );
         std::fs::write(&file, text).unwrap();
         let Ok(Some(Notice::Termination { within })) = cloud.notice().await else {
             panic!("a planned shutdown must be a notice");

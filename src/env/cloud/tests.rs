@@ -13,7 +13,7 @@ use super::aws::{self, Aws};
 use super::azure::{self, Azure};
 use super::detect::{self, Provider};
 use super::gcp::{self, Gcp};
-use super::{Cloud, InstanceStatus, Machine, Notice, Power, Started, Web};
+use super::{Cloud, InstanceStatus, Machine, Notice, Power, StartAnswer, Web};
 use crate::env::clock::{Clock, SystemClock};
 
 async fn azure(fake: &Server) -> Azure {
@@ -229,9 +229,12 @@ async fn machines_of_pools_are_started_and_stopped() {
         assert!(!listed[0].size.is_empty() && !listed[0].size.contains('/'));
         fake.state().is_full = true;
         let result = cloud.start(&listed[1]).await;
-        assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
+        assert!(
+            matches!(result, Ok(StartAnswer::NoCapacity(_))),
+            "{result:?}"
+        );
         fake.state().is_full = false;
-        assert_eq!(cloud.start(&listed[1]).await, Ok(Started::Yes));
+        assert_eq!(cloud.start(&listed[1]).await, Ok(StartAnswer::Yes));
         assert_eq!(fake.state().machines["n2"].1, FakePower::On);
         cloud.stop(&listed[1]).await.unwrap();
         assert_eq!(fake.state().machines["n2"].1, FakePower::Off);
@@ -246,7 +249,7 @@ async fn starting_an_interrupted_spot_instance_is_left_to_ec2() {
     fake.state().only_cloud_starts = true;
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     let result = cloud.start(&machine).await;
-    assert!(matches!(result, Ok(Started::ByCloud(_))), "{result:?}");
+    assert!(matches!(result, Ok(StartAnswer::ByCloud(_))), "{result:?}");
 }
 
 #[actix::test]
@@ -274,7 +277,10 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
         );
         assert!(empty_set.len() >= 5, "{empty_set:?}");
         let (first, second) = tokio::join!(cloud.start(&empty_set[0]), cloud.start(&empty_set[1]));
-        assert_eq!((first, second), (Ok(Started::Yes), Ok(Started::Yes)));
+        assert_eq!(
+            (first, second),
+            (Ok(StartAnswer::Yes), Ok(StartAnswer::Yes))
+        );
         assert_eq!(fake.state().scale_set_size, Some(2));
         assert_eq!(count(&list().await, Power::Awaited), 2);
         for name in ["batch-0", "batch-1"] {
@@ -309,13 +315,19 @@ async fn a_scale_set_that_cannot_grow_says_why() {
                 .filter(|machine| machine.pool == "batch");
             in_set.next().unwrap()
         };
-        assert_eq!(cloud.start(&first_in_set().await).await, Ok(Started::Yes));
+        assert_eq!(
+            cloud.start(&first_in_set().await).await,
+            Ok(StartAnswer::Yes)
+        );
         let ordered_machine = first_in_set().await;
         assert_eq!(ordered_machine.power, Power::Awaited);
         let result = cloud.start(&ordered_machine).await;
-        assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
+        assert!(
+            matches!(result, Ok(StartAnswer::NoCapacity(_))),
+            "{result:?}"
+        );
         fake.state().is_full = false;
-        assert_eq!(cloud.start(&ordered_machine).await, Ok(Started::Yes));
+        assert_eq!(cloud.start(&ordered_machine).await, Ok(StartAnswer::Yes));
         assert_eq!(
             fake.state().scale_set_size,
             Some(1),
@@ -340,9 +352,12 @@ async fn a_machine_that_azure_failed_to_provision_is_started_like_a_stopped_mach
         "a failed provisioning should not count as a dead machine"
     );
     let result = cloud.start(&machine).await;
-    assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
+    assert!(
+        matches!(result, Ok(StartAnswer::NoCapacity(_))),
+        "{result:?}"
+    );
     fake.state().is_full = false;
-    assert_eq!(cloud.start(&machine).await, Ok(Started::Yes));
+    assert_eq!(cloud.start(&machine).await, Ok(StartAnswer::Yes));
 }
 
 #[actix::test]
@@ -376,7 +391,7 @@ async fn requests_go_to_the_real_urls_of_each_cloud() {
         let status = cloud.instance_status(&own_id, "boot").await;
         assert_eq!(status, Ok(InstanceStatus::Exists), "{provider:?}");
         let machines = cloud.machines().await.unwrap().unwrap();
-        assert_eq!(cloud.start(&machines[1]).await, Ok(Started::Yes));
+        assert_eq!(cloud.start(&machines[1]).await, Ok(StartAnswer::Yes));
         assert!(state.borrow().started.contains("n2"), "{provider:?}");
         // Without a cloud identity, API calls fail, but notices can still be read.
         state.borrow_mut().has_no_identity = true;

@@ -1,7 +1,7 @@
-//! [`Vault`]: one secret text in Azure Key Vault, AWS Secrets Manager or Google's Secret Manager, read and written with the
-//! machine's identity.
+//! [`Vault`]: reads and writes one secret in Azure Key Vault, AWS Secrets Manager or Google's Secret Manager. Requests
+//! are authenticated with the machine's cloud identity.
 //!
-//! Tokens are not cached, because the vault is only read every few minutes. Errors never contain the secret.
+//! Access tokens are not cached, because the vault is only read every few minutes. Errors never contain the secret.
 //!
 //! Sources: learn.microsoft.com, "Get Secret", "Set Secret"; docs.aws.amazon.com, "GetSecretValue", "PutSecretValue";
 //! cloud.google.com, "Method: projects.secrets.versions.access", "Method: projects.secrets.addVersion".
@@ -30,7 +30,7 @@ use crate::env::entropy::Entropy;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VaultAddress {
     provider: Provider,
-    /// The vault, the region or the project.
+    /// The vault's name (Azure), the region (AWS) or the project (Google).
     location: String,
     name: String,
 }
@@ -79,13 +79,13 @@ impl FromStr for VaultAddress {
             "expected a file, azure://VAULT/NAME, aws://REGION/NAME or gcp://PROJECT/NAME";
         let (scheme, rest) = text.split_once("://").ok_or(EXPECTED)?;
         let (location, name) = rest.split_once('/').ok_or(EXPECTED)?;
-        let (provider, punctuation) = match scheme {
+        let (provider, name_punctuation) = match scheme {
             "azure" => (Provider::Azure, "-"),
             "aws" => (Provider::Aws, "-_/+=.@:"),
             "gcp" => (Provider::Gcp, "-_"),
             _ => return Err(EXPECTED.to_owned()),
         };
-        for (part, punctuation) in [(location, "-"), (name, punctuation)] {
+        for (part, punctuation) in [(location, "-"), (name, name_punctuation)] {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
             if part.is_empty() || !part.chars().all(is_allowed) {
                 return Err(format!(
@@ -115,7 +115,7 @@ impl fmt::Display for VaultAddress {
 impl Vault {
     /// The text of the newest version.
     pub async fn read(&self) -> Result<String, VaultError> {
-        let (permission, field) = match self.address.provider {
+        let (permission, json_pointer) = match self.address.provider {
             Provider::Azure => ("the role \"Key Vault Secrets User\"", "/value"),
             Provider::Aws => ("the right secretsmanager:GetSecretValue", "/SecretString"),
             Provider::Gcp => ("roles/secretmanager.secretAccessor", "/payload/data"),
@@ -125,11 +125,12 @@ impl Vault {
             .await?
             .json()
             .unwrap_or_default();
-        let text = answer.pointer(field).and_then(Value::as_str);
+        let text = answer.pointer(json_pointer).and_then(Value::as_str);
         let text = text.ok_or(VaultError::NoText)?;
         if self.address.provider != Provider::Gcp {
             return Ok(text.to_owned());
         }
+        // Only Google encodes the text in Base64.
         let bytes = BASE64_STANDARD.decode(text).ok();
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
         text.ok_or(VaultError::NoText)
@@ -145,7 +146,7 @@ impl Vault {
         self.send_request(Some(text), permission).await.map(drop)
     }
 
-    /// Writes `new_text`, or reads the secret if `new_text` is `None`.
+    /// Writes `new_text`, or reads the secret if `new_text` is `None`. `permission` is only used in the error message.
     async fn send_request(
         &self,
         new_text: Option<&str>,
@@ -252,6 +253,7 @@ pub(crate) mod tests {
             assert_eq!(vault.read().await.unwrap(), "old\n", "{address}");
             state.borrow_mut().vault.rights = Rights::Write;
             for text in ["new\nold\n", "new\n"] {
+                // Invalidate the old access token: the client must fetch a new one.
                 state.borrow_mut().token += 1;
                 vault.write(text).await.unwrap();
                 assert_eq!(vault.read().await.unwrap(), text, "{address}");
@@ -261,7 +263,7 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn an_error_names_the_missing_permission_identity_or_secret() {
-        let rights = [
+        let permissions = [
             ("Secrets User", "Secrets Officer"),
             ("GetSecretValue", "PutSecretValue"),
             ("secretAccessor", "secretVersionAdder"),
@@ -269,21 +271,22 @@ pub(crate) mod tests {
         let assert_contains = |error: VaultError, text: &str| {
             assert!(error.to_string().contains(text), "{text}: {error}");
         };
-        for (address, (to_read, to_write)) in ADDRESSES.into_iter().zip(rights) {
+        for (address, (read_permission, write_permission)) in ADDRESSES.into_iter().zip(permissions)
+        {
             let (vault, state) = fake(address, "old");
-            assert_contains(vault.write("new").await.unwrap_err(), to_write);
+            assert_contains(vault.write("new").await.unwrap_err(), write_permission);
             state.borrow_mut().vault.rights = Rights::Nothing;
-            assert_contains(vault.read().await.unwrap_err(), to_read);
+            assert_contains(vault.read().await.unwrap_err(), read_permission);
             state.borrow_mut().has_no_identity = true;
             assert_contains(vault.read().await.unwrap_err(), "this machine has no");
-            let (other, _) = fake(&format!("{address}2"), "old");
-            assert_contains(other.read().await.unwrap_err(), "NotFound");
+            let (missing_secret, _) = fake(&format!("{address}2"), "old");
+            assert_contains(missing_secret.read().await.unwrap_err(), "NotFound");
         }
     }
 
     #[test]
     fn an_address_that_could_redirect_the_request_is_rejected() {
-        for wrong in [
+        for bad_address in [
             "azure://example.com#/s",
             "azure://v/../keys/k",
             "aws://x@example.com/s",
@@ -292,8 +295,11 @@ pub(crate) mod tests {
             "gcp://p",
             "https://v/s",
         ] {
-            let error = wrong.parse::<VaultAddress>().unwrap_err();
-            assert!(error.contains("azure://VAULT/NAME"), "{wrong}: {error}");
+            let error = bad_address.parse::<VaultAddress>().unwrap_err();
+            assert!(
+                error.contains("azure://VAULT/NAME"),
+                "{bad_address}: {error}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! [`Web`] sends the HTTP requests of all clouds, with bounds on time and size.
+//! [`Web`] sends the HTTP requests to all cloud providers. It limits the duration of a request and the size of the
+//! answer.
 //!
 //! It uses no proxy: metadata services answer only to the machine itself, and a proxy would see the machine's
 //! credentials.
@@ -17,15 +18,15 @@ use tokio::time::timeout;
 
 use super::CloudError;
 
-/// Timeout for connecting. Metadata services run on the machine's own physical host.
+/// Timeout for connecting. It is short, because metadata services run on the machine's own physical host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for an answer of a metadata service, unless its documentation says that it may take longer.
 pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for an answer of the cloud's API, which takes tenths of a second.
+/// Timeout for an answer of the cloud's API. An answer normally takes less than a second.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
-/// The maximum size of a response. A list of a hundred machines has about 300 KiB.
-const BYTES_MAX: usize = 16 << 20;
-/// The maximum length of an error response that is shown in a message.
+/// The maximum size of an answer. For comparison, a list of a hundred machines has about 300 KiB.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// The maximum number of characters that an error message quotes from an answer or from another error.
 const ERROR_TEXT_MAX: usize = 300;
 
 /// The answer to a request.
@@ -37,7 +38,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// Returns a successful response, or converts a failed one to an error.
+    /// Returns the answer if its status means success. Otherwise converts the answer to an error.
     pub(super) fn ok_or_error(self) -> Result<Self, CloudError> {
         if self.status.is_success() {
             return Ok(self);
@@ -45,7 +46,7 @@ impl Answer {
         Err(self.to_error())
     }
 
-    /// Converts the response to an error that quotes its body.
+    /// Converts the answer to an error that quotes its body.
     pub(super) fn to_error(&self) -> CloudError {
         let text: String = self.body.chars().take(ERROR_TEXT_MAX).collect();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -82,12 +83,12 @@ impl Web {
     }
 
     fn from_builder(
-        client: ClientBuilder,
+        builder: ClientBuilder,
         handler: Option<RequestHandler>,
     ) -> Result<Self, CloudError> {
         // An error means that another part of the program has already installed the same TLS provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = client
+        let client = builder
             .http1_only()
             .no_proxy()
             .connect_timeout(CONNECT_TIMEOUT)
@@ -140,10 +141,10 @@ impl Web {
         let mut body = Vec::new();
         while let Some(piece) = response.chunk().await.map_err(to_cloud_error)? {
             body.extend_from_slice(&piece);
-            if body.len() > BYTES_MAX {
+            if body.len() > ANSWER_BYTES_MAX {
                 return Err(CloudError(format!(
                     "an answer has more than {} MiB",
-                    BYTES_MAX >> 20
+                    ANSWER_BYTES_MAX >> 20
                 )));
             }
         }
@@ -155,7 +156,7 @@ impl Web {
     }
 }
 
-/// Converts an error and omits its URL, which may contain resource names of a hundred characters.
+/// Converts an error and omits its URL, because the resource names in a URL can be very long.
 fn to_cloud_error(error: reqwest::Error) -> CloudError {
     let text = error.without_url().to_string();
     CloudError(text.chars().take(ERROR_TEXT_MAX).collect())

@@ -25,7 +25,7 @@ use tracing::{info, warn};
 use super::mode::{PodNetworkInfo, PodNetworkMode};
 use super::taken_ports::TakenPorts;
 use super::turn::WriterLock;
-use super::{DataPlane, Machines, NameChanges, PodPolicies, Problems, ServiceChanges};
+use super::{DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges};
 use crate::env::runtime::Gateway;
 
 /// The name of the [`WriterLock`].
@@ -42,7 +42,7 @@ const DNS_PORT: u16 = 53;
 /// give that address to the Service `kube-system/kube-dns`. In Kagero, each machine answers at that address itself.
 const DNS_ADDRESS_INDEX: u128 = 10;
 
-/// How a node's data plane works.
+/// The settings of a [`KernelDataPlane`].
 #[derive(Clone, Debug)]
 pub struct KernelOptions {
     /// The addresses of all pods of the cluster.
@@ -64,7 +64,7 @@ pub struct KernelDataPlane {
     records: Arc<RwLock<DnsRecords>>,
     /// Whether the DNS records are complete.
     names_loaded: watch::Sender<bool>,
-    /// Whether the first policies are in force.
+    /// Whether the NetworkPolicies from the first call of `set_policies` are in force.
     policies_loaded: watch::Receiver<bool>,
     problems: watch::Sender<Problems>,
 }
@@ -74,7 +74,7 @@ type WantedPolicies = Option<PodPolicies>;
 
 enum Command {
     UpdateServices(ServiceChanges),
-    SetRoutes(Machines),
+    SetRoutes(MachineRoutes),
     SetPolicies(WantedPolicies),
 }
 
@@ -90,9 +90,8 @@ impl KernelDataPlane {
     pub fn start(
         options: KernelOptions,
         gateway: watch::Receiver<Option<Gateway>>,
-        records: DnsRecords,
+        mut records: DnsRecords,
     ) -> io::Result<Self> {
-        let mut records = records;
         let (name, service) = dns_service(options.services);
         records.set(&name, Some(service));
         let (commands, queue) = channel();
@@ -161,7 +160,7 @@ impl DataPlane for KernelDataPlane {
         self.names_loaded.send_replace(true);
     }
 
-    async fn set_routes(&self, machines: Machines) {
+    async fn set_routes(&self, machines: MachineRoutes) {
         self.send_command(Command::SetRoutes(machines)).await;
     }
 
@@ -203,7 +202,7 @@ fn dns_service(services: Ranges) -> (ServiceName, DnsService) {
 }
 
 /// Adds a binding for the node's DNS server, unless a Service already uses the DNS address and port.
-fn with_dns(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> ServiceChanges {
+fn with_dns_binding(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> ServiceChanges {
     let mut all = wanted.clone();
     for protocol in [Protocol::Udp, Protocol::Tcp] {
         let binding = Binding {
@@ -290,27 +289,27 @@ impl DnsTask {
     }
 }
 
-/// Writes rules and routes while it has the lock.
+/// The thread that writes rules and routes to the kernel, as long as this process holds the [`WriterLock`].
 struct Writer {
     options: KernelOptions,
     gateway: watch::Receiver<Option<Gateway>>,
     /// All wanted Services; `None` until they are known.
     services: Option<ServiceChanges>,
     /// All wanted routes to other machines; `None` until they are known.
-    machines: Option<Machines>,
+    machines: Option<MachineRoutes>,
     /// All wanted NetworkPolicy rules; `None` until they are known.
     policies: Option<WantedPolicies>,
-    /// Set once pods need not wait for policies any more.
+    /// Becomes true when pods may start, because the NetworkPolicies are in force or none are needed.
     policies_loaded: watch::Sender<bool>,
-    /// None while another node of this machine has the lock, or if the kernel refused something.
+    /// `Some` while this process holds the lock.
     rules: Option<Rules>,
     /// Whether another process has the lock. This is logged once, when it becomes true.
     is_locked_by_other: bool,
     problems: watch::Sender<Problems>,
 }
 
-/// The kernel state that this process maintains. Each part is `None` until its desired state is known. Lists have one
-/// entry for each IP family of the pods.
+/// The kernel state that this process maintains. Each part is `None` until its desired state is known. Each `Vec` has
+/// one entry for each IP family of the pods.
 struct Rules {
     gateway: Gateway,
     services: Option<(Vec<Services>, TakenPorts)>,
@@ -339,7 +338,7 @@ impl Writer {
             match commands.recv_timeout(wait_time) {
                 Ok((command, done)) => {
                     self.execute(command);
-                    let _ = done.send(()); // the caller may have left
+                    let _ = done.send(()); // the caller may have stopped waiting
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -350,23 +349,23 @@ impl Writer {
     fn execute(&mut self, command: Command) {
         match command {
             Command::UpdateServices(changes) => {
-                let all = self.services.get_or_insert_default();
-                let loaded = self
+                let wanted = self.services.get_or_insert_default();
+                let installed = self
                     .rules
                     .as_mut()
                     .and_then(|rules| rules.services.as_mut());
-                let updated = loaded.map(|(services, taken)| {
+                let updated = installed.map(|(services, taken_ports)| {
                     let mut changes = changes.clone();
-                    taken.withhold(&mut changes, all);
+                    taken_ports.remove_taken(&mut changes, wanted);
                     services
                         .iter_mut()
                         .try_for_each(|family| family.update(&changes))
                 });
                 for (binding, backends) in changes {
                     if backends.endpoints.is_empty() {
-                        all.remove(&binding);
+                        wanted.remove(&binding);
                     } else {
-                        all.insert(binding, backends);
+                        wanted.insert(binding, backends);
                     }
                 }
                 if let Some(updated) = updated {
@@ -404,18 +403,19 @@ impl Writer {
     fn sync(&mut self) {
         let gateway = *self.gateway.borrow();
         self.sync_rules(gateway);
+        // A runtime without a pod network drops the sender of `gateway`.
         let has_no_pod_network = self.gateway.has_changed().is_err();
-        // If nodes share a machine, only one writes rules, and the others cannot see its progress.
-        let is_written = self.is_locked_by_other
+        // If nodes share a machine, only one writes rules. The others cannot see its progress, so they do not wait.
+        let are_policies_written = self.is_locked_by_other
             || self
                 .rules
                 .as_ref()
                 .is_some_and(|rules| rules.policies.is_some());
-        let is_loaded = self
+        let are_policies_ready = self
             .policies
             .as_ref()
-            .is_some_and(|wanted| wanted.is_none() || is_written);
-        if has_no_pod_network || (gateway.is_some() && is_loaded) {
+            .is_some_and(|wanted| wanted.is_none() || are_policies_written);
+        if has_no_pod_network || (gateway.is_some() && are_policies_ready) {
             self.policies_loaded.send_replace(true);
         }
     }
@@ -477,10 +477,10 @@ impl Writer {
             return Ok(None);
         };
         let routes = &self.options.routes;
-        let tunnels = [routes.overlay_port, routes.wireguard_port];
+        let tunnel_ports = [routes.overlay_port, routes.wireguard_port];
         let firewall = match rules.firewall.take() {
-            Some(open) => open,
-            None => HostFirewall::open(self.options.pods, tunnels)?,
+            Some(firewall) => firewall,
+            None => HostFirewall::open(self.options.pods, tunnel_ports)?,
         };
         let nodes = self.machines.iter().flatten();
         let nodes = nodes.map(|(_, (address, _))| *address).collect();
@@ -491,9 +491,9 @@ impl Writer {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.services) else {
             return Ok(());
         };
-        if let Some((all, taken)) = &mut rules.services {
-            let freed = taken.release(wanted);
-            for services in all {
+        if let Some((per_family, taken_ports)) = &mut rules.services {
+            let freed = taken_ports.take_freed(wanted);
+            for services in per_family {
                 if services.repair().map_err(|error| error.to_string())? {
                     warn!("another program removed the rules of Services; they are loaded again");
                 }
@@ -509,9 +509,9 @@ impl Writer {
                 "this node's pods have different IP families than --pod-cidr: a Node keeps the ranges that it got when it joined"
             );
         }
-        let mut wanted = with_dns(wanted, self.options.services, gateway);
-        let mut taken = TakenPorts::new(self.options.services);
-        taken.withhold(&mut wanted, &ServiceChanges::new());
+        let mut wanted = with_dns_binding(wanted, self.options.services, gateway);
+        let mut taken_ports = TakenPorts::new(self.options.services);
+        taken_ports.remove_taken(&mut wanted, &ServiceChanges::new());
         let open = |gateway| {
             let family = IpFamily::of(gateway);
             let range = self.options.services.of(family).ok_or_else(|| {
@@ -524,7 +524,7 @@ impl Writer {
             Ok(services)
         };
         let opened: Result<_, String> = gateway.addresses().map(open).collect();
-        rules.services = Some((opened?, taken));
+        rules.services = Some((opened?, taken_ports));
         Ok(())
     }
 
@@ -547,8 +547,8 @@ impl Writer {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.policies) else {
             return Ok(());
         };
-        if let Some(all) = &mut rules.policies {
-            for policies in all {
+        if let Some(per_family) = &mut rules.policies {
+            for policies in per_family {
                 if policies.repair().map_err(|error| error.to_string())? {
                     warn!(
                         "another program removed the rules of NetworkPolicies; they are loaded again"
@@ -585,7 +585,7 @@ impl Writer {
         set_problem(
             &self.problems,
             "ports",
-            services.and_then(|(_, taken)| taken.problem()),
+            services.and_then(|(_, taken_ports)| taken_ports.problem()),
         );
         // Routes that the kernel accepted may still not work.
         let routes = self.rules.as_ref().and_then(|rules| rules.routes.as_ref());

@@ -1,9 +1,9 @@
 //! [`DataPlane`]: the interface that configures the traffic of a node's pods: Service endpoints, DNS names, routes to
 //! other machines and NetworkPolicies.
 //!
-//! The caller passes the desired state, and the data plane only applies it. The first call of each method carries the
-//! complete state, and later calls only the changes. Until the first call, the rules of the node's previous process
-//! stay in force.
+//! The caller passes the desired state, and the data plane only applies it. The first call of an `update_*` method
+//! passes the complete state, and later calls pass only the changes. A `set_*` method always gets the complete state.
+//! Until the first call, the rules of the node's previous process stay in force.
 
 mod kernel;
 pub mod mode;
@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use kagero_pod_network::{DnsService, PeerRanges, ServiceName};
 use tokio::sync::watch;
 
-pub use kagero_pod_network::{Allowed, Backends, Binding, Peers, PodPolicy, Ports, Protocol};
+pub use kagero_pod_network::{AllowRule, Backends, Binding, Peers, PodPolicy, PortRange, Protocol};
 pub use kernel::{KernelDataPlane, KernelOptions};
 use mode::PodNetworkInfo;
 
@@ -31,7 +31,7 @@ pub type ServiceChanges = BTreeMap<Binding, Backends>;
 /// The new DNS records of Services; `None` if the Service was removed.
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
 /// The pod ranges of other machines, each with that machine's address and the kind of route to it.
-pub type Machines = PeerRanges;
+pub type MachineRoutes = PeerRanges;
 /// The allowed incoming and outgoing connections of each pod on this machine. A pod that is not listed may not open
 /// or accept any connection.
 pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
@@ -50,9 +50,10 @@ pub trait DataPlane {
     async fn update_names(&self, changes: NameChanges);
 
     /// Replaces the routes to the pods of other machines.
-    async fn set_routes(&self, machines: Machines);
+    async fn set_routes(&self, machines: MachineRoutes);
 
-    /// Replaces the NetworkPolicy rules for the pods of this machine, all at once. `None` if the cluster has no NetworkPolicy.
+    /// Replaces the NetworkPolicy rules for the pods of this machine, all at once. `pods` is `None` if the cluster has
+    /// no NetworkPolicy.
     async fn set_policies(&self, pods: Option<PodPolicies>);
 
     /// Waits until the rules from the first call of [`Self::set_policies`] are in force. A pod that started earlier would be
@@ -68,7 +69,7 @@ pub trait DataPlane {
     fn problems(&self) -> watch::Receiver<Problems>;
 }
 
-/// Does nothing: for pods that share the host's network, and for tests without pods.
+/// A data plane that does nothing. It is used if pods share the host's network, and in tests without pods.
 #[derive(Clone, Copy, Debug)]
 pub struct NoDataPlane;
 
@@ -78,7 +79,7 @@ impl DataPlane for NoDataPlane {
 
     async fn update_names(&self, _: NameChanges) {}
 
-    async fn set_routes(&self, _: Machines) {}
+    async fn set_routes(&self, _: MachineRoutes) {}
 
     async fn set_policies(&self, _: Option<PodPolicies>) {}
 

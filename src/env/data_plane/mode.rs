@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kagero_pod_network::{PublicKey, Way};
+use kagero_pod_network::{PublicKey, Transport};
 use serde::{Deserialize, Serialize};
 
 /// A value of `--pod-network`.
@@ -73,31 +73,33 @@ impl PodNetworkInfo {
 }
 
 /// The transport between two machines, each given by its mode and address. `key` is the destination's public key.
-pub fn transport(machines: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
+pub fn transport(machines: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Transport {
     let modes = machines.map(|(mode, _)| mode);
     let has_public_address = machines.iter().any(|(_, address)| is_public(*address));
     if modes.contains(&PodNetworkMode::WireGuard)
         || has_public_address && modes.contains(&PodNetworkMode::Auto)
     {
-        Way::WireGuard(key)
+        Transport::WireGuard(key)
     } else if modes == [PodNetworkMode::Direct; 2] {
-        Way::Direct
+        Transport::Direct
     } else {
-        Way::Overlay
+        Transport::Overlay
     }
 }
 
-/// Whether the internet routes packets to an address (RFC 6890).
+/// Whether an address can be reached from the internet (RFC 6890).
 pub fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
-            // Shared address space (carrier-grade NAT, also used by Tailscale), and the range for benchmarks.
+            // 100.64.0.0/10 is for carrier-grade NAT (Tailscale uses it too). 198.18.0.0/15 is for benchmarks.
             let is_special = matches!(v4.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
             let is_local = v4.is_private() || v4.is_loopback() || v4.is_link_local();
             !(is_special || is_local || v4.is_documentation() || v4.is_unspecified())
         }
         IpAddr::V6(v6) => match v6.segments() {
+            // 2001:db8::/32 is reserved for documentation.
             [0x2001, 0xdb8, ..] => false,
+            // 2000::/3 holds the global unicast addresses.
             [first, ..] => (0x2000..0x4000).contains(&first),
         },
     }
@@ -109,20 +111,20 @@ mod tests {
 
     #[test]
     fn both_machines_choose_the_same_transport_and_encrypt_if_either_asks_for_it() {
-        let encrypted = Way::WireGuard(None);
+        let encrypted = Transport::WireGuard(None);
         for (one, other, expected) in [
-            ("auto 10.0.0.1", "auto 192.168.0.1", Way::Overlay),
-            ("auto 100.100.0.1", "auto 172.16.0.1", Way::Overlay),
-            ("auto fd00::1", "auto 2001:db8::1", Way::Overlay),
+            ("auto 10.0.0.1", "auto 192.168.0.1", Transport::Overlay),
+            ("auto 100.100.0.1", "auto 172.16.0.1", Transport::Overlay),
+            ("auto fd00::1", "auto 2001:db8::1", Transport::Overlay),
             ("auto 10.0.0.1", "auto 172.32.0.1", encrypted),
             ("auto 2a01::1", "overlay fd00::1", encrypted),
-            ("overlay 2a01::1", "overlay 2a01::2", Way::Overlay),
+            ("overlay 2a01::1", "overlay 2a01::2", Transport::Overlay),
             ("wireguard 10.0.0.1", "direct 10.0.0.2", encrypted),
-            ("direct 10.0.0.1", "auto 10.0.0.2", Way::Overlay),
-            ("direct 10.0.0.1", "direct 10.0.0.2", Way::Direct),
+            ("direct 10.0.0.1", "auto 10.0.0.2", Transport::Overlay),
+            ("direct 10.0.0.1", "direct 10.0.0.2", Transport::Direct),
         ] {
-            let [a, b] = [one, other].map(|end| {
-                let (mode, address) = end.split_once(' ').unwrap();
+            let [a, b] = [one, other].map(|machine| {
+                let (mode, address) = machine.split_once(' ').unwrap();
                 (mode.parse().unwrap(), address.parse().unwrap())
             });
             assert_eq!(
@@ -134,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_mode_and_a_wrong_key_do_not_make_a_node_unreadable() {
-        let info = r#"{"mode": "later", "publicKey": "AAAA"}"#;
+    fn settings_with_an_unknown_mode_and_an_invalid_key_can_still_be_parsed() {
+        let info = r#"{"mode": "future", "publicKey": "AAAA"}"#;
         let info: PodNetworkInfo = serde_json::from_str(info).unwrap();
         assert_eq!((info.mode, info.key()), (PodNetworkMode::Overlay, None));
     }

@@ -10,30 +10,30 @@ use kagero_pod_network::{Binding, Ranges, is_port_taken};
 use super::ServiceChanges;
 
 /// The maximum number of ports that a message lists.
-const LISTED_MAX: usize = 5;
+const PORTS_LISTED_MAX: usize = 5;
 
 /// The ports that Services cannot use on this machine.
 #[derive(Debug)]
 pub(super) struct TakenPorts {
     /// The range of ClusterIPs. Programs of the machine never listen on these addresses.
-    services: Ranges,
+    cluster_ips: Ranges,
     taken: BTreeSet<Binding>,
 }
 
 impl TakenPorts {
     /// Creates an empty set.
-    pub(super) fn new(services: Ranges) -> Self {
+    pub(super) fn new(cluster_ips: Ranges) -> Self {
         let taken = BTreeSet::new();
-        Self { services, taken }
+        Self { cluster_ips, taken }
     }
 
-    /// Removes the entries for taken ports from `changes`, and remembers these ports. `served` holds the ports that are
-    /// already in use by Services. They are not checked here, but only when all rules are reloaded.
-    pub(super) fn withhold(&mut self, changes: &mut ServiceChanges, served: &ServiceChanges) {
+    /// Removes the entries for taken ports from `changes`, and remembers these ports. `existing` holds the Service
+    /// ports from before these changes. Those ports are checked again only when all rules are reloaded.
+    pub(super) fn remove_taken(&mut self, changes: &mut ServiceChanges, existing: &ServiceChanges) {
         changes.retain(|binding, backends| {
             if backends.endpoints.is_empty() {
                 self.taken.remove(binding);
-            } else if !served.contains_key(binding) && self.is_taken(*binding) {
+            } else if !existing.contains_key(binding) && self.is_taken(*binding) {
                 self.taken.insert(*binding);
             }
             !self.taken.contains(binding)
@@ -41,19 +41,25 @@ impl TakenPorts {
     }
 
     /// Forgets the ports that have become free. Returns the entries of `wanted` for these ports.
-    pub(super) fn release(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
+    pub(super) fn take_freed(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
         let (still_taken, freed) = self
             .taken
             .iter()
             .partition(|binding| self.is_taken(**binding));
         self.taken = still_taken;
-        let wanted = |binding| Some((binding, wanted.get(&binding)?.clone()));
-        BTreeSet::into_iter(freed).filter_map(wanted).collect()
+        let wanted_entry = |binding| Some((binding, wanted.get(&binding)?.clone()));
+        BTreeSet::into_iter(freed)
+            .filter_map(wanted_entry)
+            .collect()
     }
 
     /// A message that lists the taken ports, if there are any.
     pub(super) fn problem(&self) -> Option<String> {
-        let listed = self.taken.iter().take(LISTED_MAX).map(Binding::to_string);
+        let listed = self
+            .taken
+            .iter()
+            .take(PORTS_LISTED_MAX)
+            .map(Binding::to_string);
         let listed = listed.collect::<Vec<_>>().join(", ");
         (!listed.is_empty()).then(|| {
             format!("another program of this machine listens at {listed}, so a Service cannot use that port here: stop that program, or give the Service another port")
@@ -61,8 +67,8 @@ impl TakenPorts {
     }
 
     fn is_taken(&self, binding: Binding) -> bool {
-        let is_cluster_ip = |address| self.services.all().any(|range| range.contains(address));
-        let mut families = self.services.families();
+        let is_cluster_ip = |address| self.cluster_ips.all().any(|range| range.contains(address));
+        let mut families = self.cluster_ips.families();
         !binding.address.is_some_and(is_cluster_ip)
             && families.any(|family| is_port_taken(binding, family))
     }

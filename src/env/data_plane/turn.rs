@@ -14,7 +14,7 @@ pub(super) struct WriterLock(
 );
 
 impl WriterLock {
-    /// Takes the lock. `None` if another process has it.
+    /// Takes the lock. Returns `None` if another process holds the lock.
     pub(super) fn try_acquire(name: &str) -> io::Result<Option<Self>> {
         let address = SocketAddr::from_abstract_name(name)?;
         match UnixListener::bind_addr(&address) {

@@ -13,20 +13,21 @@ use crate::agent::{CPU_PERIOD_US, ContainerSpec, Mount, MountSource, SandboxSpec
 /// The maximum size of a log file. The engine keeps two files, so a container's log takes at most twice this size.
 const LOG_SIZE_MAX: &str = "10m";
 
-/// The pause container of a sandbox. It holds the pod's network namespace and its published ports.
-pub(super) fn sandbox(
+/// The request body for a sandbox's pause container, which holds the pod's network namespace and its published ports.
+/// `scope` identifies the cluster and the node.
+pub(super) fn sandbox_body(
     spec: &SandboxSpec,
     hostname: &str,
     scope: &str,
     image: &str,
     entrypoint: Vec<String>,
 ) -> ContainerCreateBody {
-    let key = |port: u16, protocol: &str| format!("{port}/{}", protocol.to_lowercase());
+    let port_key = |port: u16, protocol: &str| format!("{port}/{}", protocol.to_lowercase());
     // A port of the container may be published on several host ports.
     let mut bindings = PortMap::new();
     for port in &spec.ports {
-        let name = key(port.container_port, &port.protocol);
-        let host_bindings = bindings.entry(name).or_default();
+        let key = port_key(port.container_port, &port.protocol);
+        let host_bindings = bindings.entry(key).or_default();
         host_bindings.get_or_insert_default().push(PortBinding {
             host_ip: port.host_ip.map(|ip| ip.to_string()),
             host_port: Some(port.host_port.to_string()),
@@ -37,7 +38,7 @@ pub(super) fn sandbox(
     let aliases = spec.host_aliases.iter();
     let hosts = aliases.flat_map(|(ip, names)| names.iter().map(move |n| format!("{n}:{ip}")));
     let mode = if spec.host_network { "host" } else { "bridge" };
-    let host = HostConfig {
+    let host_config = HostConfig {
         network_mode: Some(mode.to_owned()),
         port_bindings: Some(bindings),
         extra_hosts: Some(hosts.collect()),
@@ -45,6 +46,7 @@ pub(super) fn sandbox(
         sysctls: Some(spec.sysctls.clone().into_iter().collect()),
         cap_drop: Some(vec!["ALL".to_owned()]),
         readonly_rootfs: Some(true),
+        // The lowest weight that the kernel allows.
         cpu_shares: Some(2),
         log_config: Some(log_config()),
         ..HostConfig::default()
@@ -55,20 +57,20 @@ pub(super) fn sandbox(
         hostname: Some(hostname.to_owned()),
         exposed_ports: Some(exposed),
         labels: Some(labels(&Identity::of_sandbox(spec), scope)),
-        host_config: Some(host),
+        host_config: Some(host_config),
         ..ContainerCreateBody::default()
     }
 }
 
-/// A container that joins its sandbox. `sources` has the host path of each mount, in the order of the mounts. `message`
-/// is the host path of the termination message file.
-pub(super) fn container(
+/// The request body for a container that joins its sandbox. `sources` has the host path of each mount, in the order of
+/// the mounts. `message_file` is the host path of the termination message file.
+pub(super) fn container_body(
     spec: &ContainerSpec,
     scope: &str,
     sources: &[PathBuf],
-    message: Option<&Path>,
+    message_file: Option<&Path>,
 ) -> ContainerCreateBody {
-    let (created_by_engine, others): (Vec<_>, Vec<_>) = spec
+    let (created_by_engine, other_mounts): (Vec<_>, Vec<_>) = spec
         .mounts
         .iter()
         .zip(sources)
@@ -77,20 +79,22 @@ pub(super) fn container(
         let access = if mount.read_only { "ro" } else { "rw" };
         format!("{}:{}:{access}", source.display(), mount.target)
     });
-    let mounts = others.iter().map(|(mount, source)| match &mount.source {
-        MountSource::Image(name) => image_mount(mount, name),
-        _ => bind(&mount.target, source, mount.read_only),
-    });
-    let message = spec.message_path.as_deref().zip(message);
-    let message = message.map(|(target, source)| bind(target, source, false));
+    let mounts = other_mounts
+        .iter()
+        .map(|(mount, source)| match &mount.source {
+            MountSource::Image(name) => image_mount(mount, name),
+            _ => bind_mount(&mount.target, source, mount.read_only),
+        });
+    let message_paths = spec.message_path.as_deref().zip(message_file);
+    let message_mount = message_paths.map(|(target, source)| bind_mount(target, source, false));
     let sandbox_mode = format!("container:{}", spec.sandbox_id);
     let ipc = if spec.host_ipc { "host" } else { &sandbox_mode };
     let memory = spec.limits.memory_bytes.map(|bytes| bytes as i64);
-    let host = HostConfig {
+    let host_config = HostConfig {
         network_mode: Some(sandbox_mode.clone()),
         ipc_mode: Some(ipc.to_owned()),
         pid_mode: match &spec.beside {
-            Some(other) => Some(format!("container:{other}")),
+            Some(target_id) => Some(format!("container:{target_id}")),
             None if spec.host_pid => Some("host".to_owned()),
             None => spec.share_processes.then_some(sandbox_mode),
         },
@@ -100,10 +104,10 @@ pub(super) fn container(
         memory,
         // A rootless engine cannot set a negative OOM score.
         oom_score_adj: Some(i64::from(spec.oom_score.max(0))),
-        // The same as the memory limit, which means no swap.
+        // This limits memory plus swap. A value equal to the memory limit disables swap.
         memory_swap: memory,
         binds: Some(binds.collect()),
-        mounts: Some(mounts.chain(message).collect()),
+        mounts: Some(mounts.chain(message_mount).collect()),
         privileged: Some(spec.privileged),
         readonly_rootfs: Some(spec.read_only_root),
         security_opt: Some(security_options(spec)),
@@ -125,13 +129,13 @@ pub(super) fn container(
         stdin_once: Some(spec.stdin && spec.stdin_once),
         tty: Some(spec.tty),
         labels: Some(labels(&Identity::of_container(spec), scope)),
-        host_config: Some(host),
+        host_config: Some(host_config),
         ..ContainerCreateBody::default()
     }
 }
 
 /// A bind mount of a file or directory of the host.
-pub(super) fn bind(target: &str, source: &Path, read_only: bool) -> EngineMount {
+pub(super) fn bind_mount(target: &str, source: &Path, read_only: bool) -> EngineMount {
     EngineMount {
         target: Some(target.to_owned()),
         source: Some(source.display().to_string()),
@@ -178,7 +182,7 @@ fn log_config() -> HostConfigLogConfig {
     }
 }
 
-/// What Docker calls `--security-opt`.
+/// The values for Docker's `--security-opt`.
 fn security_options(spec: &ContainerSpec) -> Vec<String> {
     let options = [
         ("no-new-privileges", spec.no_new_privileges),
@@ -191,7 +195,8 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
 
 /// Checks that Docker supports everything that the sandbox's spec asks for. Returns the sandbox's host name.
 pub(super) fn check_sandbox(spec: &SandboxSpec) -> Result<String, String> {
-    spec.users.allow_host("that needs --runtime kagero")?;
+    spec.users
+        .check_host_users_allowed("that needs --runtime kagero")?;
     spec.kernel_hostname()
 }
 
@@ -231,7 +236,7 @@ mod tests {
             asks_cloud: false,
             grace_seconds: 1,
         };
-        let body = sandbox(&spec, "p", "scope", "pause", Vec::new());
+        let body = sandbox_body(&spec, "p", "scope", "pause", Vec::new());
         assert_eq!(body.exposed_ports.unwrap(), ["80/tcp", "80/udp"]);
         let bindings = body.host_config.unwrap().port_bindings.unwrap();
         let host_ports = |name: &str| {

@@ -23,7 +23,7 @@ impl Default for Creations {
     }
 }
 
-/// A creation in progress, which ends when this is dropped.
+/// A creation counts as in progress until its guard is dropped.
 #[derive(Debug)]
 pub(super) struct CreationGuard(watch::Sender<usize>);
 
@@ -34,7 +34,7 @@ impl Drop for CreationGuard {
 }
 
 impl Creations {
-    /// Begins a creation; `None` if `close` was called.
+    /// Counts a new creation until the returned guard is dropped. Returns `None` if `close` was called.
     pub(super) fn begin(&self) -> Option<CreationGuard> {
         if self.closed.get() {
             return None;
@@ -47,8 +47,8 @@ impl Creations {
     pub(super) async fn close(&self) {
         self.closed.set(true);
         let mut count = self.in_progress.subscribe();
-        let drained = count.wait_for(|count| *count == 0).await;
-        drained.expect("`self` holds the sender");
+        let wait_result = count.wait_for(|count| *count == 0).await;
+        wait_result.expect("`self` holds the sender");
     }
 }
 

@@ -6,23 +6,24 @@ use super::super::runtime::{PullError, SandboxError, StartError};
 
 /// Whether the error says that the object does not exist.
 pub(super) fn is_missing(error: &Error) -> bool {
-    code(error) == Some(404)
+    status_of(error) == Some(404)
 }
 
-/// Whether the error says that the operation is already done or in progress.
-pub(super) fn is_redundant(error: &Error) -> bool {
-    matches!(code(error), Some(304 | 409))
+/// Whether the request does not fit the object's current state. Status 304 means that the operation was already done.
+/// Status 409 means, for example, that a name is taken or that a container is stopped or is being removed.
+pub(super) fn is_conflict(error: &Error) -> bool {
+    matches!(status_of(error), Some(304 | 409))
 }
 
-fn code(error: &Error) -> Option<u16> {
+fn status_of(error: &Error) -> Option<u16> {
     match error {
         Error::DockerResponseServerError { status_code, .. } => Some(*status_code),
         _ => None,
     }
 }
 
-/// The error of a runtime that was closed.
-pub(super) fn closed() -> Error {
+/// The error for a request that arrives after the runtime was closed.
+pub(super) fn runtime_closed() -> Error {
     let err = std::io::Error::other("this node is stopping and starts no more containers");
     Error::IOError { err }
 }
@@ -39,7 +40,7 @@ pub(super) fn text(error: &Error) -> String {
 /// Translates an error of `create` or `start` for a container.
 pub(super) fn to_start_error(error: &Error, sandbox_id: &str) -> StartError {
     let message = text(error);
-    match code(error) {
+    match status_of(error) {
         Some(404) if message.contains("No such image") => StartError::NoImage(message),
         _ if is_sandbox_gone(&message, sandbox_id) => StartError::NoSandbox(message),
         _ if is_command_error(&message) => StartError::Command(message),
@@ -66,7 +67,7 @@ fn is_command_error(message: &str) -> bool {
     phrases.iter().any(|phrase| message.contains(phrase))
 }
 
-/// Translates an error for a sandbox.
+/// Translates an error from creating or starting a sandbox.
 pub(super) fn to_sandbox_error(error: &Error) -> SandboxError {
     let message = text(error);
     if message.contains("port is already allocated") || message.contains("address already in use") {
@@ -75,7 +76,7 @@ pub(super) fn to_sandbox_error(error: &Error) -> SandboxError {
     SandboxError::Engine(message)
 }
 
-/// Translates an error for a pull.
+/// Translates an error from pulling an image.
 pub(super) fn to_pull_error(error: &Error) -> PullError {
     let message = text(error);
     if message.contains("invalid reference format") {
@@ -92,7 +93,7 @@ pub(super) fn to_pull_error(error: &Error) -> PullError {
         ));
     }
     let phrases = ["not found", "denied", "manifest unknown", "does not exist"];
-    if code(error) == Some(404) || phrases.iter().any(|phrase| message.contains(phrase)) {
+    if status_of(error) == Some(404) || phrases.iter().any(|phrase| message.contains(phrase)) {
         return PullError::NotFound(message);
     }
     PullError::Unavailable(message)

@@ -15,14 +15,14 @@ use super::{errors, labels};
 
 /// Delay before the engine's event stream is opened again.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// How long to wait after an event until the engine lists the change. The wait is limited, so that a hanging container
-/// does not block the events of other containers.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After an event, the longest wait for the engine's container list to show the change. The wait is limited, so that a
+/// hanging container does not block the events of other containers.
+const LIST_UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The events after which the agent lists containers.
 const EVENTS: [&str; 4] = ["start", "die", "destroy", "oom"];
 
-/// Parses the engine's time from `/info` (RFC 3339). Without this time, events from before the event stream is opened
-/// are not replayed.
+/// Parses the engine's time from `/info` (RFC 3339). If the result is `None`, the caller cannot ask the engine to
+/// replay the events from before the event stream was opened.
 pub(super) fn engine_time(system_time: Option<&str>) -> Option<Timestamp> {
     match system_time?.parse() {
         Ok(time) => Some(time),
@@ -33,14 +33,14 @@ pub(super) fn engine_time(system_time: Option<&str>) -> Option<Timestamp> {
     }
 }
 
-/// Increments the counter at every event after `since`, which is a time on the engine's clock. The engine replays
+/// Increments `change_count` at every event after `since`, which is a time on the engine's clock. The engine replays
 /// events from before the stream was opened, or from while it was broken. While the stream is broken, the counter is
 /// incremented at each attempt to reopen it.
 pub(super) async fn watch_events(
     docker: Docker,
     scope: String,
     mut since: Option<Timestamp>,
-    changed: Rc<watch::Sender<u64>>,
+    change_count: Rc<watch::Sender<u64>>,
 ) {
     let label = format!("{}={scope}", labels::SCOPE);
     let filters = [
@@ -48,7 +48,7 @@ pub(super) async fn watch_events(
         ("label", vec![label]),
         ("event", EVENTS.map(ToOwned::to_owned).to_vec()),
     ];
-    // Log the reason only once, not at each attempt.
+    // Remembered so that the same error is not logged at each attempt to reconnect.
     let mut last_error: Option<String> = None;
     loop {
         let filters = filters
@@ -82,10 +82,10 @@ pub(super) async fn watch_events(
             if let Some(id) = event.actor.and_then(|actor| actor.id) {
                 wait_until_listed(&docker, &id).await;
             }
-            changed.send_modify(|count| *count += 1);
+            change_count.send_modify(|count| *count += 1);
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
-        changed.send_modify(|count| *count += 1);
+        change_count.send_modify(|count| *count += 1);
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn watch_events(
 async fn wait_until_listed(docker: &Docker, id: &str) {
     let inspection = docker.inspect_container(id, None);
     // The result is not needed, only the wait.
-    let _ = tokio::time::timeout(SETTLE_TIMEOUT, inspection).await;
+    let _ = tokio::time::timeout(LIST_UPDATE_TIMEOUT, inspection).await;
 }
 
 /// Formats a time for `/events`: seconds of the Unix epoch with nanoseconds (Docker's API 1.41, parameter `since`).
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn the_engines_time_is_parsed_and_formatted() {
-        let read = engine_time(Some("2026-11-21T23:12:16.000000789Z")).unwrap();
-        assert_eq!(unix_time(read), "1795302736.000000789");
-        let zoned = engine_time(Some("2026-11-21T23:12:16.5+02:00")).unwrap();
-        assert_eq!(unix_time(zoned), "1795295536.500000000");
+        let in_utc = engine_time(Some("2026-11-21T23:12:16.000000789Z")).unwrap();
+        assert_eq!(unix_time(in_utc), "1795302736.000000789");
+        let with_offset = engine_time(Some("2026-11-21T23:12:16.5+02:00")).unwrap();
+        assert_eq!(unix_time(with_offset), "1795295536.500000000");
         assert_eq!(engine_time(Some("yesterday")), None);
         assert_eq!(engine_time(None), None);
         assert_eq!(unix_time(Timestamp::MIN), "0.000000000");

@@ -32,13 +32,14 @@ const EXIT_CODE_TRIES: u32 = 50;
 const EXIT_CODE_DELAY: Duration = Duration::from_millis(20);
 
 fn to_exec_error(error: &Error, id: &str) -> ExecError {
-    // 409: the container is stopped or paused.
-    if errors::is_missing(error) || errors::is_redundant(error) {
+    // A conflict means that the container is stopped or paused.
+    if errors::is_missing(error) || errors::is_conflict(error) {
         return ExecError::NotRunning(id.to_owned());
     }
     ExecError::Engine(errors::text(error))
 }
 
+/// Starts a command in the container `id`.
 pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
     let options = CreateExecOptions {
         attach_stdin: Some(spec.stdin),
@@ -49,12 +50,12 @@ pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<
         ..CreateExecOptions::default()
     };
     let created = docker.create_exec(id, options).await;
-    let exec = created.map_err(|error| to_exec_error(&error, id))?.id;
+    let exec_id = created.map_err(|error| to_exec_error(&error, id))?.id;
     let options = StartExecOptions {
         tty: spec.terminal,
         ..StartExecOptions::default()
     };
-    let started = docker.start_exec(&exec, Some(options)).await;
+    let started = docker.start_exec(&exec_id, Some(options)).await;
     let StartExecResults::Attached { output, input } =
         started.map_err(|error| to_exec_error(&error, id))?
     else {
@@ -64,12 +65,13 @@ pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<
     };
     let size = spec
         .terminal
-        .then(|| forward_resizes(docker.clone(), Terminal::Command(exec.clone())));
+        .then(|| forward_resizes(docker.clone(), Terminal::Command(exec_id.clone())));
     let (docker, id) = (docker.clone(), id.to_owned());
-    let exit_status = async move { exit_code(&docker, &exec, &id).await };
+    let exit_status = async move { wait_for_exit_code(&docker, &exec_id, &id).await };
     Ok(bridge_streams(output, input, spec.stdin, size, exit_status))
 }
 
+/// Attaches to the input and output of the main process of the container `id`.
 pub(super) async fn attach(
     docker: &Docker,
     id: &str,
@@ -115,9 +117,10 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     let mut networks = networks.into_iter().flatten();
     let address = networks.find_map(|(_, network)| network.ip_address.filter(|ip| !ip.is_empty()));
     let address = format!("{}:{port}", address.as_deref().unwrap_or("localhost"));
-    let dialled = Tcp.connect(&address).await;
-    let dialled = dialled.map_err(|error| ExecError::Unreachable(format!("{address}: {error}")));
-    dialled.map(exec_from_stream)
+    let connection = Tcp.connect(&address).await;
+    let connection =
+        connection.map_err(|error| ExecError::Unreachable(format!("{address}: {error}")));
+    connection.map(exec_from_stream)
 }
 
 /// Connects a client to the engine's stream for a command. `exit_status` fetches the exit code after the output has ended.
@@ -136,7 +139,7 @@ fn bridge_streams(
     };
     let (sender, receiver) = mpsc::channel(EXEC_PIECES_MAX);
     actix_rt::spawn(async move {
-        let _unused = unused_input;
+        let _keep_open = unused_input;
         loop {
             let piece = tokio::select! {
                 biased;
@@ -176,6 +179,7 @@ enum Terminal {
     Container(String),
 }
 
+/// Returns a sender for the terminal's size. Each new size is passed on to the engine.
 fn forward_resizes(docker: Docker, terminal: Terminal) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
     actix_rt::spawn(async move {
@@ -203,9 +207,9 @@ fn forward_resizes(docker: Docker, terminal: Terminal) -> watch::Sender<Terminal
     sender
 }
 
-async fn exit_code(docker: &Docker, exec: &str, id: &str) -> Result<i32, ExecError> {
+async fn wait_for_exit_code(docker: &Docker, exec_id: &str, id: &str) -> Result<i32, ExecError> {
     for _ in 0..EXIT_CODE_TRIES {
-        let inspected = docker.inspect_exec(exec).await;
+        let inspected = docker.inspect_exec(exec_id).await;
         let inspected = inspected.map_err(|error| to_exec_error(&error, id))?;
         if let (Some(false), Some(code)) = (inspected.running, inspected.exit_code) {
             return Ok(code as i32);

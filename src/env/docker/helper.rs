@@ -1,4 +1,5 @@
-//! Runs this program in a container that shares the machine's processes and network, for `cli/helper.rs`.
+//! Runs this program in a helper container that shares the machine's processes and network. `cli/helper.rs` uses the
+//! helper to set up the pods' network for a user who is not root but may use Docker.
 
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigCgroupnsModeEnum};
 use futures::StreamExt;
@@ -12,24 +13,24 @@ impl DockerRuntime {
     /// when the program has ended; the engine then removes the container. The container keeps running if this call is
     /// cancelled.
     pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
-        let host = || Some("host".to_owned());
+        let host_mode = || Some("host".to_owned());
         let capabilities = NETWORK_CAPABILITIES
             .iter_names()
             .map(|(name, _)| name.to_owned());
-        let unconfined = ["apparmor=unconfined", "label=disable"];
+        let security_options = ["apparmor=unconfined", "label=disable"];
         let body = ContainerCreateBody {
             image: Some(self.pause_image().await?),
-            entrypoint: Some(vec![self.options.program.path_inside()]),
+            entrypoint: Some(vec![self.options.program.path_in_image()]),
             cmd: Some(arguments),
             host_config: Some(HostConfig {
-                network_mode: host(),
-                pid_mode: host(),
-                ipc_mode: host(),
-                uts_mode: host(),
-                userns_mode: host(),
+                network_mode: host_mode(),
+                pid_mode: host_mode(),
+                ipc_mode: host_mode(),
+                uts_mode: host_mode(),
+                userns_mode: host_mode(),
                 cgroupns_mode: Some(HostConfigCgroupnsModeEnum::HOST),
                 cap_add: Some(capabilities.collect()),
-                security_opt: Some(unconfined.map(str::to_owned).into()),
+                security_opt: Some(security_options.map(str::to_owned).into()),
                 auto_remove: Some(true),
                 ..HostConfig::default()
             }),

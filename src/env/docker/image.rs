@@ -1,7 +1,8 @@
 //! [`Program`]: builds images from this program's own executable, so that pause containers and the demo need no
 //! registry.
 //!
-//! An image contains the executable. For a dynamically linked executable, it also contains the libraries and the loader.
+//! An image contains the executable. For a dynamically linked executable, it also contains the libraries and the
+//! dynamic loader (`ld.so`).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,7 +24,7 @@ pub struct Program {
     /// Shared libraries, including the loader.
     libraries: BTreeSet<PathBuf>,
     /// The path where the executable expects its loader; `None` if it is static.
-    interpreter: Option<PathBuf>,
+    loader: Option<PathBuf>,
 }
 
 impl Program {
@@ -32,25 +33,25 @@ impl Program {
         let executable = std::env::current_exe()?;
         let maps = fs::read_to_string("/proc/self/maps")?;
         let libraries = mapped_libraries(&maps);
-        let interpreter = interpreter(&read_headers(&executable)?);
+        let loader = loader_path(&read_headers(&executable)?);
         Ok(Self {
             executable,
             libraries,
-            interpreter,
+            loader,
         })
     }
 
     /// A statically linked program.
-    pub fn static_file(executable: impl Into<PathBuf>) -> Self {
+    pub fn statically_linked(executable: impl Into<PathBuf>) -> Self {
         Self {
             executable: executable.into(),
             libraries: BTreeSet::new(),
-            interpreter: None,
+            loader: None,
         }
     }
 
     /// The executable's path in the image, for example `/kagero`.
-    pub fn path_inside(&self) -> String {
+    pub fn path_in_image(&self) -> String {
         let name = self.executable.file_name().unwrap_or_default();
         format!("/{}", name.to_string_lossy())
     }
@@ -58,8 +59,8 @@ impl Program {
     /// An image tag that changes whenever the executable file changes.
     pub(super) fn tag(&self, entrypoint: &[String]) -> io::Result<String> {
         let meta = fs::metadata(&self.executable)?;
-        let file = (meta.len(), meta.mtime(), meta.mtime_nsec(), meta.ino());
-        Ok(format!("{:016x}", fingerprint(&(file, entrypoint))))
+        let file_version = (meta.len(), meta.mtime(), meta.mtime_nsec(), meta.ino());
+        Ok(format!("{:016x}", fingerprint(&(file_version, entrypoint))))
     }
 
     /// A hash that depends only on the image's content. An executable that was rebuilt from the same sources has the
@@ -73,20 +74,20 @@ impl Program {
         Ok(format!("{:016x}", fingerprint(&(entries, entrypoint))))
     }
 
-    /// The image's file system, streamed.
+    /// The image's file system, as a stream of a tar archive.
     pub(in crate::env) fn tar(&self) -> TarStream {
         TarStream::new(self.files())
     }
 
     /// The files of the image: their path on disk, and their path in the image.
     fn files(&self) -> Vec<(PathBuf, PathBuf)> {
-        let executable_path = PathBuf::from(self.path_inside().trim_start_matches('/'));
+        let executable_path = PathBuf::from(self.path_in_image().trim_start_matches('/'));
         let mut files = vec![(self.executable.clone(), executable_path)];
-        let mut packed = BTreeSet::new();
-        for library in self.libraries.iter().chain(&self.interpreter) {
+        let mut added_paths = BTreeSet::new();
+        for library in self.libraries.iter().chain(&self.loader) {
             for path in path_and_symlinks(library) {
                 let image_path = path.strip_prefix("/").unwrap_or(&path).to_path_buf();
-                if packed.insert(image_path.clone()) {
+                if added_paths.insert(image_path.clone()) {
                     files.push((library.clone(), image_path));
                 }
             }
@@ -98,26 +99,28 @@ impl Program {
 /// Hashes a file with FNV-1a, eight bytes at a time, because hashing 100 MB byte by byte would be slow. The hash is not
 /// cryptographic: it detects accidental changes, but not tampering.
 fn file_hash(path: &Path) -> io::Result<u64> {
-    const WORD: usize = size_of::<u64>();
+    const WORD_BYTES: usize = size_of::<u64>();
     const READ_BYTES: usize = 1 << 20;
+    const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x0100_0000_01b3;
     let mut file = fs::File::open(path)?;
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    let mut hash = FNV_OFFSET_BASIS;
     let mut bytes = Vec::with_capacity(READ_BYTES);
     loop {
         bytes.clear();
-        let read = file
+        let bytes_read = file
             .by_ref()
             .take(READ_BYTES as u64)
             .read_to_end(&mut bytes)?;
-        if read == 0 {
+        if bytes_read == 0 {
             return Ok(hash);
         }
-        for word in bytes.chunks(WORD) {
-            let mut padded = [0; WORD];
+        for word in bytes.chunks(WORD_BYTES) {
+            let mut padded = [0; WORD_BYTES];
             padded[..word.len()].copy_from_slice(word);
-            hash = (hash ^ u64::from_le_bytes(padded)).wrapping_mul(0x0100_0000_01b3);
+            hash = (hash ^ u64::from_le_bytes(padded)).wrapping_mul(FNV_PRIME);
         }
-        hash = (hash ^ read as u64).wrapping_mul(0x0100_0000_01b3);
+        hash = (hash ^ bytes_read as u64).wrapping_mul(FNV_PRIME);
     }
 }
 
@@ -168,7 +171,7 @@ fn read_headers(executable: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The loader's path: `PT_INTERP` of a 64-bit little-endian ELF file (elf(5)).
-fn interpreter(elf: &[u8]) -> Option<PathBuf> {
+fn loader_path(elf: &[u8]) -> Option<PathBuf> {
     const PT_INTERP: u64 = 3;
     let read_number = |at: usize, bytes: usize| -> Option<usize> {
         let mut padded = [0; 8];
@@ -178,12 +181,14 @@ fn interpreter(elf: &[u8]) -> Option<PathBuf> {
     if elf.get(..5)? != b"\x7fELF\x02" {
         return None;
     }
-    let (table, size, count) = (
+    // The ELF header's fields `e_phoff`, `e_phentsize` and `e_phnum` locate the program headers.
+    let (table_offset, header_size, header_count) = (
         read_number(32, 8)?,
         read_number(54, 2)?,
         read_number(56, 2)?,
     );
-    for header in (0..count).map(|index| table + index * size) {
+    for header in (0..header_count).map(|index| table_offset + index * header_size) {
+        // A program header has `p_type` at byte 0, `p_offset` at byte 8 and `p_filesz` at byte 32.
         if read_number(header, 4)? as u64 == PT_INTERP {
             let (offset, length) = (read_number(header + 8, 8)?, read_number(header + 32, 8)?);
             let text = elf.get(offset..offset + length)?;
@@ -213,12 +218,12 @@ mod tests {
             .unwrap()
             .map(|entry| entry.unwrap().path().unwrap().display().to_string())
             .collect();
-        assert!(names.contains(program.path_inside().trim_start_matches('/')));
+        assert!(names.contains(program.path_in_image().trim_start_matches('/')));
         for library in &program.libraries {
             assert!(names.contains(library.display().to_string().trim_start_matches('/')));
         }
-        if let Some(interpreter) = &program.interpreter {
-            assert!(names.contains(interpreter.display().to_string().trim_start_matches('/')));
+        if let Some(loader) = &program.loader {
+            assert!(names.contains(loader.display().to_string().trim_start_matches('/')));
         }
     }
 
@@ -226,36 +231,38 @@ mod tests {
     fn the_content_hash_depends_on_content_and_not_on_file_times() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("program");
+        // Replaces the program's file. Returns the image's tag and content hash.
         let write = |content: &[u8]| {
             fs::remove_file(&path)
                 .or_else(|_| fs::write(&path, ""))
                 .unwrap();
             fs::write(&path, content).unwrap();
-            let program = Program::static_file(&path);
-            let entry = ["/program".to_owned()];
+            let program = Program::statically_linked(&path);
+            let entrypoint = ["/program".to_owned()];
             (
-                program.tag(&entry).unwrap(),
-                program.content_hash(&entry).unwrap(),
+                program.tag(&entrypoint).unwrap(),
+                program.content_hash(&entrypoint).unwrap(),
             )
         };
         let content = vec![7; (1 << 20) + 3];
-        let (first, again) = (write(&content), write(&content));
-        assert_ne!(first.0, again.0, "a rewritten file should have a new tag");
-        assert_eq!(first.1, again.1);
+        let (first_tag, first_hash) = write(&content);
+        let (new_tag, new_hash) = write(&content);
+        assert_ne!(first_tag, new_tag, "a rewritten file should have a new tag");
+        assert_eq!(first_hash, new_hash);
         for at in [0, 9, content.len() - 1] {
-            let mut other = content.clone();
-            other[at] = 8;
-            assert_ne!(write(&other).1, first.1, "byte {at}");
+            let mut changed_content = content.clone();
+            changed_content[at] = 8;
+            assert_ne!(write(&changed_content).1, first_hash, "byte {at}");
         }
         let not_executable = fs::Permissions::from_mode(0o600);
         let before = write(&content).1;
         fs::set_permissions(&path, not_executable).unwrap();
-        let program = Program::static_file(&path);
+        let program = Program::statically_linked(&path);
         let after = program.content_hash(&["/program".to_owned()]).unwrap();
         assert_ne!(before, after, "the file mode should be part of the hash");
-        let mut longer = content;
-        longer.push(0);
-        assert_ne!(write(&longer).1, first.1);
+        let mut longer_content = content;
+        longer_content.push(0);
+        assert_ne!(write(&longer_content).1, first_hash);
     }
 
     #[test]
@@ -264,7 +271,7 @@ mod tests {
                     7f04-7f05 r--p 0 08:01 13   /usr/bin/kagero\n";
         let found = mapped_libraries(maps);
         assert_eq!(found, BTreeSet::from([PathBuf::from("/usr/lib/libc.so.6")]));
-        assert_eq!(interpreter(b"#!/bin/sh"), None);
-        assert_eq!(interpreter(b"\x7fELF\x02"), None);
+        assert_eq!(loader_path(b"#!/bin/sh"), None);
+        assert_eq!(loader_path(b"\x7fELF\x02"), None);
     }
 }

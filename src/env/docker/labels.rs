@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use crate::agent::{ContainerSpec, GRACE_DEFAULT, PodRef, SandboxSpec};
 
-/// The cluster and the node that a container belongs to.
+/// The label that names the cluster and the node that a container belongs to.
 pub(super) const SCOPE: &str = "kagero.dev/scope";
 /// A label of images that are built from this program: the image's name and entry point.
-pub(super) const SELF: &str = "kagero.dev/self-image";
+pub(super) const SELF_IMAGE: &str = "kagero.dev/self-image";
 /// A label of images that are built from this program: the hash of the image's content.
-pub(super) const CONTENT: &str = "kagero.dev/content";
+pub(super) const CONTENT_HASH: &str = "kagero.dev/content";
 const KIND: &str = "kagero.dev/kind";
 const ATTEMPT: &str = "kagero.dev/attempt";
 const SANDBOX: &str = "kagero.dev/sandbox";
 const SPEC_HASH: &str = "kagero.dev/spec-hash";
 const GRACE: &str = "kagero.dev/grace-seconds";
 const IMAGE: &str = "kagero.dev/image";
-/// Only set if the end of the log replaces a missing termination message.
+/// Only set if the container's last log lines should be used when it writes no termination message.
 const MESSAGE_FROM_LOG: &str = "kagero.dev/message-from-log";
 /// Only set for unique pods, which may run on only one machine at a time (the pods of a StatefulSet).
 const UNIQUE: &str = "kagero.dev/unique";
-// The same names as the kubelet's runtimes use, so that other tools understand them.
+// The following labels have the same names as under the kubelet, so that other tools understand them.
 pub(super) const POD_UID: &str = "io.kubernetes.pod.uid";
 const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 const POD_NAME: &str = "io.kubernetes.pod.name";
@@ -112,7 +112,8 @@ impl Identity {
         owned.collect()
     }
 
-    /// Reads labels; `None` if they are incomplete or not from this program.
+    /// Reads an identity from labels; `label` looks up one label by key. Returns `None` if the labels are incomplete or
+    /// were not set by this program.
     pub(super) fn parse<'a>(label: impl Fn(&str) -> Option<&'a String>) -> Option<Self> {
         let text = |key: &str| label(key).cloned();
         let role = match text(KIND)?.as_str() {
@@ -147,7 +148,7 @@ impl Identity {
             .chars()
             .map(|c| if c.is_ascii_alphanumeric() { c } else { '-' })
             .collect();
-        let part = match &self.role {
+        let container_name = match &self.role {
             Role::Sandbox => "POD",
             Role::Container { name, .. } => name,
         };
@@ -158,7 +159,7 @@ impl Identity {
             ..
         } = &self.pod;
         format!(
-            "kagero_{scope}_{part}_{name}_{namespace}_{uid}_{}",
+            "kagero_{scope}_{container_name}_{name}_{namespace}_{uid}_{}",
             self.attempt
         )
     }

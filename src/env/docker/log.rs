@@ -42,13 +42,13 @@ pub(super) async fn open(
     let has_terminal = inspected.config.and_then(|config| config.tty) == Some(true);
     let path = inspected.log_path.filter(|path| !path.is_empty());
     if let Some(path) = path {
-        match open_files(path.into(), query.clone()).await {
+        match open_log_files(path.into(), query.clone()).await {
             Ok(reader) => {
                 let (docker, id) = (docker.clone(), id.to_owned());
                 let ended = async move { wait_for_exit(&docker, &id).await };
                 return Ok(log_files::stream(reader, ended));
             }
-            // The files belong to another user, or the engine runs on another machine.
+            // The files belong to another user, or the engine runs on another machine. Use the engine's API instead.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -66,14 +66,14 @@ pub(super) async fn open(
                 .to_owned(),
         ));
     }
-    Ok(stream_engine(docker, id, query))
+    Ok(stream_from_engine(docker, id, query))
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the simulation never reads Docker's log files, and finding the last lines blocks"
+    reason = "the simulation never reads Docker's log files, and the search for the last lines is blocking I/O"
 )]
-async fn open_files(path: PathBuf, query: LogQuery) -> io::Result<Reader> {
+async fn open_log_files(path: PathBuf, query: LogQuery) -> io::Result<Reader> {
     let opened =
         tokio::task::spawn_blocking(move || Reader::open(Format::Json, path, &query)).await;
     opened.map_err(io::Error::other)?
@@ -94,7 +94,7 @@ async fn wait_for_exit(docker: &Docker, id: &str) {
 }
 
 /// Streams a container's log through the engine.
-fn stream_engine(docker: &Docker, id: &str, query: &LogQuery) -> LogPieces {
+fn stream_from_engine(docker: &Docker, id: &str, query: &LogQuery) -> LogPieces {
     let options = LogsOptions {
         follow: query.follow,
         stdout: true,

@@ -22,7 +22,7 @@ mod states;
 mod usage;
 
 pub use image::Program;
-pub use network::{has_pod_network, is_engine_local};
+pub use network::{can_use_pod_network, is_engine_local};
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -63,7 +63,7 @@ use crate::resource::image as reference;
 
 /// The image of pause containers, without its tag.
 const PAUSE_IMAGE: &str = "kagero.dev/pause";
-/// How many containers are inspected at once. More would not be faster; with fewer, a hanging one would delay the rest.
+/// How many containers are inspected at once. With fewer, a hanging container would delay the others.
 const INSPECTIONS_MAX: usize = 8;
 /// Timeout for the start of any response. The timeout is long, because stopping a container waits for the grace period.
 /// Callers set shorter timeouts.
@@ -75,17 +75,17 @@ pub struct DockerOptions {
     /// Identifies this agent's containers. Must be unique among all agents that use the engine, and the same after a
     /// restart.
     pub scope: String,
-    /// For volumes in memory; should be a tmpfs.
+    /// The directory for volumes in memory. It should be on a tmpfs.
     pub run_dir: PathBuf,
-    /// For volumes on disk.
+    /// The directory for volumes on disk.
     pub data_dir: PathBuf,
     /// The program that pause containers run.
     pub program: Program,
     /// The arguments of `program`.
     pub pause_args: Vec<String>,
     /// Whether pods get addresses from the node's range instead of the engine's bridge.
-    pub own_network: bool,
-    /// As in [`RuntimeOptions`](super::runtime::RuntimeOptions).
+    pub use_pod_network: bool,
+    /// Whether pods' packets to other machines may travel over IPv6, whose longer headers reduce the MTU.
     pub over_ipv6: bool,
 }
 
@@ -98,7 +98,7 @@ impl DockerOptions {
             data_dir: data_dir.to_path_buf(),
             program: Program::current()?,
             pause_args: vec!["pause".to_owned()],
-            own_network: network::has_pod_network(),
+            use_pod_network: network::can_use_pod_network(),
             over_ipv6: false,
         })
     }
@@ -111,16 +111,16 @@ pub struct DockerRuntime {
     volumes: VolumeStore,
     /// The name of the pause image. The cell is replaced when the engine no longer has that image.
     pause_image: RefCell<Rc<OnceCell<String>>>,
-    states: states::States,
+    states: states::StateCache,
     creations: creations::Creations,
-    starts: start::Starts,
+    start_locks: start::StartLocks,
     changed: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
     /// `None` if pods use the engine's bridge.
     network: Option<Arc<NodeNetwork>>,
 }
 
-/// A listed container: a pause container counts as a sandbox.
+/// An entry of the engine's container list. A pause container is reported as a sandbox.
 enum Record {
     Sandbox(SandboxRecord),
     Container(Box<ContainerRecord>),
@@ -145,7 +145,7 @@ impl DockerRuntime {
         let info = docker.info().await;
         let info = info.map_err(|error| VersionError::Unavailable(errors::text(&error)))?;
         let changed = Rc::new(watch::Sender::new(0));
-        let events = actix_rt::spawn(events::watch_events(
+        let event_task = actix_rt::spawn(events::watch_events(
             docker.clone(),
             options.scope.clone(),
             events::engine_time(info.system_time.as_deref()),
@@ -153,15 +153,15 @@ impl DockerRuntime {
         ));
         let network = network::open(&options).await;
         let repair_task = network.clone().map(node_network::repair_loop);
-        let tasks = [events].into_iter().chain(repair_task.map(actix_rt::spawn));
+        let tasks = std::iter::once(event_task).chain(repair_task.map(actix_rt::spawn));
         Ok(Self {
             docker,
             volumes: VolumeStore::new(&options.run_dir, &options.data_dir),
             options,
             pause_image: RefCell::default(),
-            states: states::States::default(),
+            states: states::StateCache::default(),
             creations: creations::Creations::default(),
-            starts: start::Starts::default(),
+            start_locks: start::StartLocks::default(),
             changed,
             tasks: tasks.collect(),
             network,
@@ -169,7 +169,7 @@ impl DockerRuntime {
     }
 
     fn pause_command(&self) -> Vec<String> {
-        let mut command = vec![self.options.program.path_inside()];
+        let mut command = vec![self.options.program.path_in_image()];
         command.extend(self.options.pause_args.iter().cloned());
         command
     }
@@ -198,8 +198,8 @@ impl DockerRuntime {
         for is_last_try in [false, true] {
             let image = self.pause_image().await?;
             let command = self.pause_command();
-            let mut body = create::sandbox(spec, &hostname, scope, &image, command);
-            if self.network_of(spec).is_some() {
+            let mut body = create::sandbox_body(spec, &hostname, scope, &image, command);
+            if self.pod_network_for(spec).is_some() {
                 network::disable_network(&mut body);
             }
             match self.create(&name, body).await {
@@ -221,7 +221,7 @@ impl DockerRuntime {
         body: ContainerCreateBody,
     ) -> Result<String, bollard::errors::Error> {
         let Some(guard) = self.creations.begin() else {
-            return Err(errors::closed());
+            return Err(errors::runtime_closed());
         };
         let (docker, name) = (self.docker.clone(), name.to_owned());
         let creation = actix_rt::spawn(async move {
@@ -230,7 +230,9 @@ impl DockerRuntime {
             created
         });
         // The task is only cancelled when the actix arbiter stops, and then this future is dropped too.
-        creation.await.unwrap_or_else(|_| Err(errors::closed()))
+        creation
+            .await
+            .unwrap_or_else(|_| Err(errors::runtime_closed()))
     }
 
     async fn remove(&self, id: &str) -> Result<(), RemoveError> {
@@ -240,7 +242,7 @@ impl DockerRuntime {
 
     async fn summaries(&self) -> Result<Vec<ContainerSummary>, ListError> {
         let label = format!("{}={}", labels::SCOPE, self.options.scope);
-        let list = containers(&self.docker, label).await;
+        let list = list_by_label(&self.docker, label).await;
         list.map_err(|error| ListError::Unavailable(errors::text(&error)))
     }
 
@@ -254,7 +256,7 @@ impl DockerRuntime {
     ) -> Option<Record> {
         let labels = summary.labels.as_ref();
         let identity = Identity::parse(|key| labels.and_then(|labels| labels.get(key)))?;
-        let (id, listed) = (summary.id.clone()?, summary.state?);
+        let (id, listed_state) = (summary.id.clone()?, summary.state?);
         let Role::Container {
             name,
             sandbox_id,
@@ -268,21 +270,21 @@ impl DockerRuntime {
                 id,
                 pod: identity.pod,
                 attempt: identity.attempt,
-                running: listed == ContainerSummaryStateEnum::RUNNING && connected,
+                running: listed_state == ContainerSummaryStateEnum::RUNNING && connected,
                 ips,
                 created_at: states::created_at(summary),
                 grace_seconds: identity.grace_seconds,
             }));
         };
         let uid = &identity.pod.uid;
-        if listed == ContainerSummaryStateEnum::PAUSED {
-            let resumed = self.starts.resume(&self.docker, uid, &id);
+        if listed_state == ContainerSummaryStateEnum::PAUSED {
+            let resumed = self.start_locks.resume(&self.docker, uid, &id);
             // If resuming the container times out, the next listing tries again.
-            let resumed_by = deadline.min(Instant::now() + states::INSPECT_TIMEOUT);
-            let _ = tokio::time::timeout_at(resumed_by, resumed).await;
+            let resume_deadline = deadline.min(Instant::now() + states::INSPECT_TIMEOUT);
+            let _ = tokio::time::timeout_at(resume_deadline, resumed).await;
         }
-        let message = || self.volumes.message(uid, &name, identity.attempt);
-        let inspection = self.inspect(&id, message, message_from_log);
+        let read_message = || self.volumes.message(uid, &name, identity.attempt);
+        let inspection = self.inspect(&id, read_message, message_from_log);
         let state = self
             .states
             .get_or_inspect(&id, summary, deadline, inspection)
@@ -301,11 +303,11 @@ impl DockerRuntime {
         })))
     }
 
-    /// Inspects a container; `None` if it is gone.
+    /// Returns a container's state, or `None` if the container is gone. `read_message` reads the termination message.
     async fn inspect(
         &self,
         id: &str,
-        message: impl Fn() -> String,
+        read_message: impl Fn() -> String,
         message_from_log: bool,
     ) -> Result<Option<ContainerState>, String> {
         let inspected = match self.docker.inspect_container(id, None).await {
@@ -313,9 +315,9 @@ impl DockerRuntime {
             Err(error) if errors::is_missing(&error) => return Ok(None),
             Err(error) => return Err(errors::text(&error)),
         };
-        let mut state = state_of(&inspected.state.unwrap_or_default());
+        let mut state = to_container_state(&inspected.state.unwrap_or_default());
         if let ContainerState::Exited(exit) = &mut state {
-            exit.message.push_str(&message());
+            exit.message.push_str(&read_message());
             if exit.message.is_empty() && message_from_log && exit.code != 0 {
                 exit.message = log::last_lines(&self.docker, id).await;
             }
@@ -325,7 +327,7 @@ impl DockerRuntime {
 }
 
 /// All containers with a label, stopped ones included.
-async fn containers(
+async fn list_by_label(
     docker: &Docker,
     label: String,
 ) -> Result<Vec<ContainerSummary>, bollard::errors::Error> {
@@ -349,7 +351,7 @@ async fn create_container(
     };
     let mut created = docker.create_container(Some(options()), body.clone()).await;
     if let Err(error) = &created
-        && errors::is_redundant(error)
+        && errors::is_conflict(error)
         && errors::text(error).contains("name")
     {
         force_remove(docker, name).await?;
@@ -365,12 +367,12 @@ async fn force_remove(docker: &Docker, id: &str) -> Result<(), bollard::errors::
         ..RemoveContainerOptions::default()
     };
     match docker.remove_container(id, Some(options)).await {
-        Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => Ok(()),
+        Err(error) if errors::is_missing(&error) || errors::is_conflict(&error) => Ok(()),
         result => result,
     }
 }
 
-fn state_of(state: &bollard::models::ContainerState) -> ContainerState {
+fn to_container_state(state: &bollard::models::ContainerState) -> ContainerState {
     // For an event that has not happened yet, the engine reports a time in the year 1.
     let time = |text: &Option<String>| {
         let time: Option<Timestamp> = text.as_deref().and_then(|text| text.parse().ok());
@@ -466,7 +468,7 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn remove_pod(&self, uid: &str) -> Result<(), RemoveError> {
-        self.starts.forget(uid);
+        self.start_locks.forget(uid);
         self.volumes.remove(uid).await
     }
 
@@ -476,7 +478,7 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
         let id = self.create_sandbox(spec).await?;
-        match self.start_pause(&id, spec).await {
+        match self.start_pause_container(&id, spec).await {
             Ok(ips) => Ok(StartedSandbox { id, ips }),
             Err(error) => {
                 // If the removal fails too, the agent finds the sandbox at its next listing.
@@ -503,7 +505,7 @@ impl ContainerRuntime for DockerRuntime {
             ..StopContainerOptions::default()
         };
         match self.docker.stop_container(id, Some(options)).await {
-            Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => Ok(()),
+            Err(error) if errors::is_missing(&error) || errors::is_conflict(&error) => Ok(()),
             result => result.map_err(|error| StopError::Engine(errors::text(&error))),
         }
     }
@@ -547,7 +549,8 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
-        let parts = reference::parse(image).map_err(|error| PullError::of_name(image, error))?;
+        let parts =
+            reference::parse(image).map_err(|error| PullError::invalid_name(image, error))?;
         // Without a tag the engine would pull all tags.
         let has_tag_or_digest = parts.tag.or(parts.digest).is_some();
         let options = CreateImageOptions {

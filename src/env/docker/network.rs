@@ -24,11 +24,11 @@ use crate::env::volumes::run_blocking;
 pub(super) type PodAddresses = BTreeMap<String, Vec<IpAddr>>;
 
 /// Whether pods can use Kagero's pod network instead of the engine's bridge.
-pub fn has_pod_network() -> bool {
+pub fn can_use_pod_network() -> bool {
     has_network_capabilities() && is_engine_local()
 }
 
-/// Whether the engine is reached by a socket of this machine.
+/// Whether the engine runs on this machine, and is reached through a Unix socket.
 pub fn is_engine_local() -> bool {
     let engine = std::env::var("DOCKER_HOST").unwrap_or_default();
     engine.is_empty() || engine.starts_with("unix:")
@@ -36,7 +36,7 @@ pub fn is_engine_local() -> bool {
 
 /// Opens the pod network, if the options enable it.
 pub(super) async fn open(options: &DockerOptions) -> Option<Arc<NodeNetwork>> {
-    if !options.own_network {
+    if !options.use_pod_network {
         tracing::info!(
             "pods have the Docker engine's bridge, so only their own node reaches them; to give them addresses of the cluster, \
              run as root on the engine's machine"
@@ -44,8 +44,8 @@ pub(super) async fn open(options: &DockerOptions) -> Option<Arc<NodeNetwork>> {
         return None;
     }
     let (run_dir, over_ipv6) = (options.run_dir.clone(), options.over_ipv6);
-    let node = format!("{:016x}", fingerprint(&run_dir));
-    let opened = run_blocking(move || NodeNetwork::open(&run_dir, &node, over_ipv6)).await;
+    let node_id = format!("{:016x}", fingerprint(&run_dir));
+    let opened = run_blocking(move || NodeNetwork::open(&run_dir, &node_id, over_ipv6)).await;
     Some(Arc::new(opened))
 }
 
@@ -61,12 +61,12 @@ pub(super) fn disable_network(body: &mut ContainerCreateBody) {
 
 impl DockerRuntime {
     /// The pod network, if this pod uses it.
-    pub(super) fn network_of(&self, spec: &SandboxSpec) -> Option<Arc<NodeNetwork>> {
+    pub(super) fn pod_network_for(&self, spec: &SandboxSpec) -> Option<Arc<NodeNetwork>> {
         self.network.clone().filter(|_| !spec.host_network)
     }
 
     /// Starts a pause container. Returns the pod's addresses.
-    pub(super) async fn start_pause(
+    pub(super) async fn start_pause_container(
         &self,
         id: &str,
         spec: &SandboxSpec,
@@ -74,11 +74,11 @@ impl DockerRuntime {
         let to_sandbox_error = |error| errors::to_sandbox_error(&error);
         let started = self.docker.start_container(id, None).await;
         started.map_err(to_sandbox_error)?;
-        let Some(network) = self.network_of(spec) else {
+        let Some(network) = self.pod_network_for(spec) else {
             let summaries = self.summaries().await;
             let summaries = summaries.map_err(|error| SandboxError::Engine(error.to_string()))?;
             let summary = summaries.iter().find(|s| s.id.as_deref() == Some(id));
-            return Ok(summary.map(addresses).unwrap_or_default());
+            return Ok(summary.map(engine_addresses).unwrap_or_default());
         };
         let inspected = self.docker.inspect_container(id, None).await;
         let state = inspected
@@ -107,19 +107,21 @@ impl DockerRuntime {
         if self.network.is_none() || !pod_files::exist_in(&pod_dir) {
             return;
         }
-        let is_taken = |path: &str| spec.mounts.iter().any(|mount| mount.target == path);
-        let files = pod_files::mounts(&pod_dir, is_taken, spec.read_only_root);
+        let is_mounted_by_spec = |path: &str| spec.mounts.iter().any(|mount| mount.target == path);
+        let files = pod_files::mounts(&pod_dir, is_mounted_by_spec, spec.read_only_root);
         let host = body.host_config.get_or_insert_default();
         let mounts = host.mounts.get_or_insert_default();
         mounts.extend(files.into_iter().filter_map(|file| match file.source {
-            MountSource::Host(source) => {
-                Some(create::bind(&file.destination, &source, file.read_only))
-            }
+            MountSource::Host(source) => Some(create::bind_mount(
+                &file.destination,
+                &source,
+                file.read_only,
+            )),
             _ => None,
         }));
     }
 
-    /// The addresses of all pods that are attached to the pod network.
+    /// The addresses of all pods that are connected to the pod network.
     pub(super) async fn pod_addresses(&self) -> Result<PodAddresses, ListError> {
         let Some(network) = self.network.clone() else {
             return Ok(BTreeMap::new());
@@ -128,25 +130,25 @@ impl DockerRuntime {
         pods.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 
-    /// Frees the addresses of pause containers that another program removed. The caller must read `attached` before it
+    /// Frees the addresses of pause containers that another program removed. The caller must read `pod_addresses` before it
     /// lists `containers`. Otherwise a pod that starts in between would look like a removed pod.
     pub(super) async fn free_leaked_addresses(
         &self,
-        attached: &PodAddresses,
+        pod_addresses: &PodAddresses,
         containers: &BTreeSet<&String>,
     ) {
         // An id that is not in Docker's format is left over from an earlier run of the node with another runtime.
         let is_docker_id =
             |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
-        let attached_ids = attached.keys().filter(is_docker_id);
-        for id in attached_ids.filter(|id| !containers.contains(id)) {
+        let sandbox_ids = pod_addresses.keys().filter(is_docker_id);
+        for id in sandbox_ids.filter(|id| !containers.contains(id)) {
             if let Err(error) = self.disconnect(id).await {
                 tracing::warn!(%error, container = id, "cannot free a lost pod's address");
             }
         }
     }
 
-    /// Disconnects a pod, if it was connected.
+    /// Disconnects a pod from the pod network, if the pod is connected. `id` is the id of its pause container.
     pub(super) async fn disconnect(&self, id: &str) -> std::io::Result<()> {
         let Some(network) = self.network.clone() else {
             return Ok(());
@@ -160,9 +162,11 @@ impl DockerRuntime {
 /// when its node gets another address range.
 pub(super) fn sandbox_addresses(
     summary: &ContainerSummary,
-    attached: Option<&Vec<IpAddr>>,
+    pod_addresses: Option<&Vec<IpAddr>>,
 ) -> (Vec<IpAddr>, bool) {
-    let ips = attached.cloned().unwrap_or_else(|| addresses(summary));
+    let ips = pod_addresses
+        .cloned()
+        .unwrap_or_else(|| engine_addresses(summary));
     let mode = summary
         .host_config
         .as_ref()
@@ -171,8 +175,8 @@ pub(super) fn sandbox_addresses(
     (ips, is_connected)
 }
 
-/// A container's addresses on all its networks.
-fn addresses(summary: &ContainerSummary) -> Vec<IpAddr> {
+/// The addresses that the engine has given a container, on all of the engine's networks.
+fn engine_addresses(summary: &ContainerSummary) -> Vec<IpAddr> {
     let settings = summary.network_settings.as_ref();
     let networks = settings.and_then(|settings| settings.networks.as_ref());
     let endpoints = networks.into_iter().flatten().map(|(_, endpoint)| endpoint);

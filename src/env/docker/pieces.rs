@@ -1,7 +1,7 @@
 //! Streams a tar archive. Files are read while they are sent, so the container image that holds the `kagero` program
 //! is never in memory as a whole.
 //!
-//! Only for regular files with relative names (POSIX ustar, with the headers of the crate `tar`).
+//! Only regular files with relative names are supported. The crate `tar` builds the headers.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-/// Bytes read from a file at once: little memory, but enough to keep a local socket busy.
+/// How many bytes are read from a file at once. This needs little memory, but is enough to keep a local socket busy.
 const PIECE_BYTES: usize = 256 << 10;
 /// A tar archive consists of blocks of this size.
 const BLOCK_BYTES: usize = 512;
 /// The end of an archive: two empty blocks.
 const END_OF_ARCHIVE: [u8; 2 * BLOCK_BYTES] = [0; 2 * BLOCK_BYTES];
 
-/// An archive that is being read.
+/// An iterator over the bytes of a tar archive, in pieces.
 pub(in crate::env) struct TarStream {
     /// The files that are still to come: their path on disk, and their path in the archive.
     files: VecDeque<(PathBuf, PathBuf)>,
@@ -36,6 +36,7 @@ impl TarStream {
         }
     }
 
+    /// Opens the next file, and returns its tar header.
     fn begin_file(&mut self, path: &Path, archive_path: &Path) -> io::Result<Bytes> {
         let file = File::open(path)?;
         let meta = file.metadata()?;
@@ -43,9 +44,9 @@ impl TarStream {
         header.set_metadata(&meta);
         header.set_path(archive_path)?;
         header.set_cksum();
-        let bytes = meta.len();
-        let padding = (BLOCK_BYTES - bytes as usize % BLOCK_BYTES) % BLOCK_BYTES;
-        self.current_file = Some((file.take(bytes), padding));
+        let size = meta.len();
+        let padding = (BLOCK_BYTES - size as usize % BLOCK_BYTES) % BLOCK_BYTES;
+        self.current_file = Some((file.take(size), padding));
         Ok(Bytes::copy_from_slice(header.as_bytes()))
     }
 

@@ -35,25 +35,26 @@ impl DockerRuntime {
         let content_hash = program.content_hash(entrypoint).map_err(read_error)?;
         let self_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
         let old_images = self.self_images(&self_label).await.map_err(pull_error)?;
-        let is_same =
-            |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content_hash);
-        if let Some(same_image) = old_images.iter().find(is_same) {
+        let has_same_content =
+            |image: &&ImageSummary| image.labels.get(labels::CONTENT_HASH) == Some(&content_hash);
+        if let Some(same_image) = old_images.iter().find(has_same_content) {
             self.tag_image(&same_image.id, name, &tag).await?;
             return Ok(full_name);
         }
-        let changes = [
+        let dockerfile_lines = [
             format!("ENTRYPOINT {}", serde_json::json!(entrypoint)),
             format!(
                 "LABEL {}={self_label} {}={content_hash}",
-                labels::SELF,
-                labels::CONTENT
+                labels::SELF_IMAGE,
+                labels::CONTENT_HASH
             ),
         ];
         let options = CreateImageOptions {
+            // "-" means that the request's body holds the image.
             from_src: Some("-".to_owned()),
             repo: Some(name.to_owned()),
             tag: Some(tag),
-            changes: changes.into(),
+            changes: dockerfile_lines.into(),
             ..CreateImageOptions::default()
         };
         let body = bollard::body_try_stream(futures::stream::iter(program.tar()));
@@ -61,11 +62,11 @@ impl DockerRuntime {
         while let Some(step) = progress.next().await {
             step.map_err(pull_error)?;
         }
-        for replaced in &old_images {
-            if let Err(error) = self.remove_if_unused(replaced).await {
+        for old_image in &old_images {
+            if let Err(error) = self.remove_if_unused(old_image).await {
                 // The old image only wastes disk space. The next import tries to remove it again.
                 let error = errors::text(&error);
-                warn!(image = replaced.id, error, "cannot remove an old image");
+                warn!(image = old_image.id, error, "cannot remove an old image");
             }
         }
         Ok(full_name)
@@ -85,7 +86,7 @@ impl DockerRuntime {
     async fn self_images(&self, self_label: &str) -> Result<Vec<ImageSummary>, Error> {
         let filters = [(
             "label".to_owned(),
-            vec![format!("{}={self_label}", labels::SELF)],
+            vec![format!("{}={self_label}", labels::SELF_IMAGE)],
         )];
         let options = ListImagesOptions {
             filters: Some(filters.into_iter().collect()),
@@ -94,7 +95,7 @@ impl DockerRuntime {
         self.docker.list_images(Some(options)).await
     }
 
-    /// Removes an image with all its names, unless a container uses it, running or not.
+    /// Removes an image with all its names, unless a running or stopped container uses the image.
     async fn remove_if_unused(&self, image: &ImageSummary) -> Result<(), Error> {
         let filters = [("ancestor".to_owned(), vec![image.id.clone()])];
         let options = ListContainersOptions {
@@ -106,8 +107,8 @@ impl DockerRuntime {
         if !containers.is_empty() {
             return Ok(());
         }
-        // The engine removes an image by id only if it has one name at most. An image without names is listed as
-        // `<none>`.
+        // The engine removes an image by id only if the image has at most one name, so the names are removed one by
+        // one. An image without names is listed as `<none>`.
         let names = image
             .repo_tags
             .iter()
@@ -120,7 +121,7 @@ impl DockerRuntime {
             let options = RemoveImageOptions::default();
             match self.docker.remove_image(name, Some(options), None).await {
                 // Another process has already removed the image, or a container uses the image now.
-                Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => {}
+                Err(error) if errors::is_missing(&error) || errors::is_conflict(&error) => {}
                 removed => drop(removed?),
             }
         }

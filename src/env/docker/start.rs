@@ -1,9 +1,9 @@
 //! Starts a container in such a way that other containers of its pod cannot redirect its mounts.
 //!
 //! A mount with a `subPath` is given to the engine as a path without symbolic links. The engine resolves that path
-//! again, as root, when the container starts. Until then, another container that writes to the volume could replace a
-//! directory with a link to the machine's own files. So the containers that write to the pod's volumes are paused
-//! during the start, and no other container of the pod starts at the same time.
+//! again, as root, when the container starts. Between these two moments, another container that writes to the volume
+//! could replace a directory with a link to the machine's own files. So the containers that write to the pod's volumes
+//! are paused during the start, and no other container of the pod starts at the same time.
 //!
 //! Several pods may share a PersistentVolumeClaim, which is mounted as a host path. For a `subPath` in a host path, all
 //! containers of the node that write to that host path are paused. Writers on other machines (NFS) cannot be paused.
@@ -29,8 +29,8 @@ use crate::env::runtime::{StartError, StartedContainer};
 use crate::env::volumes::{VolumeStore, run_blocking};
 
 /// The number of permits in each semaphore, which is more than the number of containers in any pod. A normal start
-/// takes one permit. An exclusive start takes all permits.
-const STARTS_MAX: u32 = 1_024;
+/// takes one permit. A start with a `subPath` mount is exclusive: it takes all permits.
+const PERMIT_COUNT: u32 = 1_024;
 
 /// The key of the semaphore that all containers with a host path share. A start acquires its pod's semaphore first,
 /// and this semaphore second.
@@ -39,30 +39,35 @@ const HOST_PATHS_KEY: &str = "host paths";
 /// The first version of the engine's API that can mount the files of an image.
 const IMAGE_MOUNTS_API_VERSION_MIN: (usize, usize) = (1, 48);
 
-/// The starts in progress. Invariant: a container is only paused while the start that paused it holds all permits.
+/// Decides which containers may start at the same time. Invariant: a container is only paused while the start that
+/// paused it holds all permits.
 #[derive(Default)]
-pub(super) struct Starts {
+pub(super) struct StartLocks {
     /// One semaphore for each pod UID, and one for [`HOST_PATHS_KEY`].
-    permits: RefCell<BTreeMap<String, Arc<Semaphore>>>,
+    semaphores: RefCell<BTreeMap<String, Arc<Semaphore>>>,
 }
 
-impl Starts {
-    fn permits(&self, uid: &str) -> Arc<Semaphore> {
-        let mut permits = self.permits.borrow_mut();
-        let new_semaphore = || Arc::new(Semaphore::new(STARTS_MAX as usize));
-        Arc::clone(permits.entry(uid.to_owned()).or_insert_with(new_semaphore))
+impl StartLocks {
+    fn semaphore(&self, key: &str) -> Arc<Semaphore> {
+        let mut semaphores = self.semaphores.borrow_mut();
+        let new_semaphore = || Arc::new(Semaphore::new(PERMIT_COUNT as usize));
+        Arc::clone(
+            semaphores
+                .entry(key.to_owned())
+                .or_insert_with(new_semaphore),
+        )
     }
 
-    async fn acquire(&self, uid: &str, is_exclusive: bool) -> OwnedSemaphorePermit {
-        let permit_count = if is_exclusive { STARTS_MAX } else { 1 };
-        let permit = self.permits(uid).acquire_many_owned(permit_count).await;
+    async fn acquire(&self, key: &str, is_exclusive: bool) -> OwnedSemaphorePermit {
+        let permit_count = if is_exclusive { PERMIT_COUNT } else { 1 };
+        let permit = self.semaphore(key).acquire_many_owned(permit_count).await;
         permit.expect("the semaphore is never closed")
     }
 
-    /// Resumes a paused container, unless a start in progress has paused it. An earlier process may have ended and left
-    /// the container paused.
+    /// Resumes a paused container, unless a start in progress has paused it. An earlier process of this node may have
+    /// ended during a start, and left the container paused.
     pub(super) async fn resume(&self, docker: &Docker, uid: &str, id: &str) {
-        let try_acquire = |key| self.permits(key).try_acquire_owned().ok();
+        let try_acquire = |key| self.semaphore(key).try_acquire_owned().ok();
         if let Some(permits) = try_acquire(uid).zip(try_acquire(HOST_PATHS_KEY)) {
             // If this fails, the next listing tries again.
             let _ = docker.unpause_container(id).await;
@@ -70,19 +75,19 @@ impl Starts {
         }
     }
 
-    /// Called when a pod was removed.
+    /// Drops the semaphore of a pod that was removed.
     pub(super) fn forget(&self, uid: &str) {
-        self.permits.borrow_mut().remove(uid);
+        self.semaphores.borrow_mut().remove(uid);
     }
 }
 
 /// A container that was created and is about to start.
-struct Start {
+struct PendingStart {
     docker: Docker,
     volumes: VolumeStore,
     spec: ContainerSpec,
     /// The label filter (`key=value`) that matches all containers of this node.
-    scope: String,
+    scope_filter: String,
     id: String,
     /// The path on the host of each mount, as resolved when the container was created.
     sources: Vec<PathBuf>,
@@ -105,32 +110,34 @@ impl DockerRuntime {
         let start_error = |error: Error| errors::to_start_error(&error, &spec.sandbox_id);
         self.check_image_mounts_supported(spec)?;
         let pod_permit = self
-            .starts
+            .start_locks
             .acquire(&spec.pod.uid, has_sub_path_mount(spec))
             .await;
         let mut permits = vec![pod_permit];
         if host_paths(spec).next().is_some() {
             let is_exclusive = host_paths(spec).any(|(_, has_sub_path)| has_sub_path);
-            permits.push(self.starts.acquire(HOST_PATHS_KEY, is_exclusive).await);
+            permits.push(self.start_locks.acquire(HOST_PATHS_KEY, is_exclusive).await);
         }
-        let sources = resolve(&self.volumes, spec).await.map_err(config_error)?;
-        let message = spec.message_path.as_ref().map(|_| {
+        let sources = resolve_mounts(&self.volumes, spec)
+            .await
+            .map_err(config_error)?;
+        let message_file = spec.message_path.as_ref().map(|_| {
             let uid = &spec.pod.uid;
             self.volumes
                 .create_message_file(uid, &spec.name, spec.attempt)
         });
-        let message = message.transpose().map_err(config_error)?;
+        let message_file = message_file.transpose().map_err(config_error)?;
         let scope = &self.options.scope;
-        let mut body = create::container(spec, scope, &sources, message.as_deref());
+        let mut body = create::container_body(spec, scope, &sources, message_file.as_deref());
         self.mount_pod_files(&mut body, spec);
         body.user = self.user(spec).await?;
         let name = Identity::of_container(spec).name(scope);
         let id = self.create(&name, body).await.map_err(start_error)?;
-        let start = Start {
+        let start = PendingStart {
             docker: self.docker.clone(),
             volumes: self.volumes.clone(),
             spec: spec.clone(),
-            scope: format!("{}={scope}", labels::SCOPE),
+            scope_filter: format!("{}={scope}", labels::SCOPE),
             id: id.clone(),
             sources,
         };
@@ -141,7 +148,9 @@ impl DockerRuntime {
             drop(permits);
             started
         });
-        let started = started.await.unwrap_or_else(|_| Err(errors::closed()));
+        let started = started
+            .await
+            .unwrap_or_else(|_| Err(errors::runtime_closed()));
         let inspected = match started {
             Ok(()) => self.docker.inspect_container(&id, None).await,
             Err(error) => Err(error),
@@ -177,14 +186,14 @@ impl DockerRuntime {
     }
 }
 
-impl Start {
+impl PendingStart {
     async fn perform(&self) -> Result<(), Error> {
         if !has_sub_path_mount(&self.spec) {
             return self.docker.start_container(&self.id, None).await;
         }
-        let mut paused = Vec::new();
-        let pause_result = self.pause_writers(&mut paused).await;
-        let current_sources = resolve(&self.volumes, &self.spec).await;
+        let mut paused_ids = Vec::new();
+        let pause_result = self.pause_writers(&mut paused_ids).await;
+        let current_sources = resolve_mounts(&self.volumes, &self.spec).await;
         let started = match pause_result {
             Ok(()) if current_sources.ok().as_ref() == Some(&self.sources) => {
                 self.docker.start_container(&self.id, None).await
@@ -196,7 +205,7 @@ impl Start {
             }
             Err(error) => Err(error),
         };
-        for id in paused {
+        for id in paused_ids {
             let resumed = self.docker.unpause_container(&id).await;
             if let Err(error) = resumed.or_else(ignore_if_ended) {
                 warn!(container = id, error = %errors::text(&error), "cannot resume a container; the next listing tries again");
@@ -205,18 +214,18 @@ impl Start {
         started
     }
 
-    /// Pauses the containers that could redirect a `subPath`. Adds their ids to `paused`, so that the caller can resume
+    /// Pauses the containers that could redirect a `subPath`. Adds their ids to `paused_ids`, so that the caller can resume
     /// them even if this function fails.
-    async fn pause_writers(&self, paused: &mut Vec<String>) -> Result<(), Error> {
+    async fn pause_writers(&self, paused_ids: &mut Vec<String>) -> Result<(), Error> {
         let uid = &self.spec.pod.uid;
         let shared_paths = host_paths(&self.spec).filter(|(_, has_sub_path)| *has_sub_path);
         let shared_paths: Vec<_> = shared_paths.map(|(path, _)| path).collect();
         let label = if shared_paths.is_empty() {
             format!("{}={uid}", labels::POD_UID)
         } else {
-            self.scope.clone()
+            self.scope_filter.clone()
         };
-        for container in super::containers(&self.docker, label).await? {
+        for container in super::list_by_label(&self.docker, label).await? {
             let Some(id) = container
                 .id
                 .clone()
@@ -224,7 +233,7 @@ impl Start {
             else {
                 continue;
             };
-            paused.push(id.clone());
+            paused_ids.push(id.clone());
             let pause_result = self.docker.pause_container(&id).await;
             pause_result.or_else(ignore_if_ended)?;
         }
@@ -234,7 +243,7 @@ impl Start {
 
 /// Ignores the error if the container has ended or was removed.
 fn ignore_if_ended(error: Error) -> Result<(), Error> {
-    if errors::is_missing(&error) || errors::is_redundant(&error) {
+    if errors::is_missing(&error) || errors::is_conflict(&error) {
         return Ok(());
     }
     Err(error)
@@ -258,9 +267,9 @@ fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
 
 /// Resolves each mount to a path on the host. Runs on another thread, because there may be hundreds of mounts with deep
 /// paths.
-async fn resolve(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<PathBuf>> {
+async fn resolve_mounts(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<PathBuf>> {
     let (volumes, uid, mounts) = (volumes.clone(), spec.pod.uid.clone(), spec.mounts.clone());
-    let resolved = move || {
+    let resolve_all = move || {
         let resolved = mounts.iter().map(|mount| match &mount.source {
             // An image mount needs no path, because the engine finds the image by name.
             MountSource::Image(_) => Ok(PathBuf::new()),
@@ -268,12 +277,12 @@ async fn resolve(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<
         });
         resolved.collect()
     };
-    run_blocking(resolved).await
+    run_blocking(resolve_all).await
 }
 
 /// Whether a container is running and can write to the volumes of the pod `uid`, or to one of `shared_paths`.
 fn can_write_to_volumes(container: &ContainerSummary, uid: &str, shared_paths: &[&Path]) -> bool {
-    let volumes = format!("/pods/{uid}/volumes/");
+    let volumes_dir = format!("/pods/{uid}/volumes/");
     let mut mounts = container.mounts.iter().flatten();
     container.state == Some(ContainerSummaryStateEnum::RUNNING)
         && mounts.any(|mount| {
@@ -281,7 +290,7 @@ fn can_write_to_volumes(container: &ContainerSummary, uid: &str, shared_paths: &
             let is_shared = shared_paths
                 .iter()
                 .any(|path| Path::new(source).starts_with(path));
-            mount.rw == Some(true) && (source.contains(&volumes) || is_shared)
+            mount.rw == Some(true) && (source.contains(&volumes_dir) || is_shared)
         })
 }
 

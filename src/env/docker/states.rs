@@ -1,16 +1,16 @@
-//! [`States`]: a cache of containers' states. Docker's container list does not include start and end times, so each
+//! [`StateCache`]: a cache of containers' states. Docker's container list does not include start and end times, so each
 //! container is inspected once after its state has changed.
 //!
-//! The engine does not answer requests about a container while it is working on that container. An image can make this
-//! work last forever: for example, the engine blocks when it opens an `/etc/passwd` that is a FIFO. So each inspection
-//! has its own timeout, and one hanging container does not affect other containers or the node.
+//! The engine does not answer requests about a container while it is working on that container. With a malicious image,
+//! the engine may never finish: for example, the engine blocks when it opens an `/etc/passwd` that is a FIFO. So each
+//! inspection has its own timeout, and one hanging container does not affect other containers or the node.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
 
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as Listed};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as ListedState};
 use jiff::Timestamp;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
@@ -19,8 +19,8 @@ use crate::agent::{ContainerState, EXIT_CODE_UNKNOWN, Exit};
 
 /// Timeout for inspecting one container. An idle engine needs only a few milliseconds.
 pub(super) const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for all inspections of one listing together. Even if hundreds of containers hang, the states of the other
-/// containers must be reported soon.
+/// Timeout for all inspections during one listing of the containers. Even if hundreds of containers hang, the states of
+/// the other containers must be reported soon.
 pub(super) const INSPECT_ALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before the first retry of a failed inspection. The delay doubles with each failure, because each
 /// unanswered request uses memory in the engine.
@@ -30,16 +30,17 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(3_600);
 
 /// The last known state of each container, by id. An entry is valid until Docker's list shows another state.
 #[derive(Default)]
-pub(super) struct States(RefCell<BTreeMap<String, LastSeen>>);
+pub(super) struct StateCache(RefCell<BTreeMap<String, CacheEntry>>);
 
-struct LastSeen {
-    listed: Listed,
+struct CacheEntry {
+    /// The state that Docker's list showed when this entry was made.
+    listed: ListedState,
     state: ContainerState,
     /// Set if the engine did not answer, and `state` was derived from the list.
     backoff: Option<Backoff>,
 }
 
-/// The delay before the next inspection, and when it ends.
+/// The delay before the next inspection, and the time at which the delay ends.
 #[derive(Clone, Copy)]
 struct Backoff {
     delay: Duration,
@@ -56,7 +57,7 @@ impl Backoff {
     }
 }
 
-impl States {
+impl StateCache {
     /// Removes the entries of all containers that are not in `ids`.
     pub(super) fn retain(&self, ids: &BTreeSet<&String>) {
         self.0.borrow_mut().retain(|id, _| ids.contains(id));
@@ -75,11 +76,11 @@ impl States {
         inspection: impl Future<Output = Result<Option<ContainerState>, String>>,
     ) -> Option<ContainerState> {
         let listed = summary.state?;
-        let mut backoff = None;
+        let mut previous_backoff = None;
         if let Some(cached) = self.0.borrow().get(id) {
-            backoff = cached.backoff;
-            if cached.listed == listed && backoff.is_none_or(|backoff| Instant::now() < backoff.end)
-            {
+            previous_backoff = cached.backoff;
+            let is_fresh = previous_backoff.is_none_or(|backoff| Instant::now() < backoff.end);
+            if cached.listed == listed && is_fresh {
                 return Some(cached.state.clone());
             }
         }
@@ -94,7 +95,7 @@ impl States {
             // invalidates this cache entry.
             Ok(state) => (state?, None),
             Err(error) => {
-                let backoff = Backoff::after(backoff);
+                let backoff = Backoff::after(previous_backoff);
                 let seconds = backoff.delay.as_secs();
                 warn!(
                     container = id,
@@ -104,7 +105,7 @@ impl States {
                 (state_from_summary(listed, summary), Some(backoff))
             }
         };
-        let cached = LastSeen {
+        let cached = CacheEntry {
             listed,
             state: state.clone(),
             backoff,
@@ -122,21 +123,21 @@ pub(super) fn created_at(summary: &ContainerSummary) -> Timestamp {
 
 /// Derives a state from the container's entry in Docker's list. The entry has only the creation time, so that time is
 /// also used as the start or end time.
-fn state_from_summary(listed: Listed, summary: &ContainerSummary) -> ContainerState {
+fn state_from_summary(listed: ListedState, summary: &ContainerSummary) -> ContainerState {
     match listed {
-        Listed::CREATED | Listed::EMPTY => ContainerState::Created,
-        Listed::EXITED | Listed::DEAD => ContainerState::Exited(Exit {
+        ListedState::CREATED | ListedState::EMPTY => ContainerState::Created,
+        ListedState::EXITED | ListedState::DEAD => ContainerState::Exited(Exit {
             code: exit_code(summary).unwrap_or(EXIT_CODE_UNKNOWN),
             started_at: None,
             finished_at: created_at(summary),
             reason: None,
             message: "the container engine did not report when it ended".to_owned(),
         }),
-        Listed::RUNNING
-        | Listed::PAUSED
-        | Listed::RESTARTING
-        | Listed::REMOVING
-        | Listed::STOPPING => ContainerState::Running {
+        ListedState::RUNNING
+        | ListedState::PAUSED
+        | ListedState::RESTARTING
+        | ListedState::REMOVING
+        | ListedState::STOPPING => ContainerState::Running {
             started_at: created_at(summary),
         },
     }
@@ -152,7 +153,7 @@ fn exit_code(summary: &ContainerSummary) -> Option<i32> {
 mod tests {
     use super::*;
 
-    fn summary(state: Listed, status: &str) -> ContainerSummary {
+    fn summary(state: ListedState, status: &str) -> ContainerSummary {
         ContainerSummary {
             state: Some(state),
             status: Some(status.to_owned()),
@@ -167,8 +168,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hanging_container_gets_its_listed_state_and_is_rarely_inspected() {
-        let states = States::default();
-        let listed = summary(Listed::RUNNING, "Up 2 minutes");
+        let states = StateCache::default();
+        let listed = summary(ListedState::RUNNING, "Up 2 minutes");
         let started_at = Timestamp::from_second(7).unwrap();
         let running = Some(ContainerState::Running { started_at });
         let began = Instant::now();
@@ -206,9 +207,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_inspection_falls_back_to_the_listed_exit_code() {
-        let states = States::default();
+        let states = StateCache::default();
         let failed_inspection = || async { Err("layer does not exist".to_owned()) };
-        let listed = summary(Listed::EXITED, "Exited (3) 2 minutes ago");
+        let listed = summary(ListedState::EXITED, "Exited (3) 2 minutes ago");
         match states
             .get_or_inspect("a", &listed, listing_deadline(), failed_inspection())
             .await
@@ -227,13 +228,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn inspections_of_a_hanging_container_back_off() {
-        let states = States::default();
-        let listed = summary(Listed::RUNNING, "Up 2 minutes");
-        let mut inspected_at = Vec::new();
+        let states = StateCache::default();
+        let listed = summary(ListedState::RUNNING, "Up 2 minutes");
+        let mut inspection_minutes = Vec::new();
         let began = Instant::now();
         while began.elapsed() < Duration::from_hours(6) {
             let inspection = async {
-                inspected_at.push(began.elapsed().as_secs() / 60);
+                inspection_minutes.push(began.elapsed().as_secs() / 60);
                 std::future::pending().await
             };
             states
@@ -241,15 +242,18 @@ mod tests {
                 .await;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
-        assert_eq!(inspected_at, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]);
+        assert_eq!(
+            inspection_minutes,
+            [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]
+        );
     }
 
     /// Without the shared deadline, 1,000 hanging containers would delay a listing by two minutes (eight inspections at
     /// a time, one second each). No listing may take that long.
     #[tokio::test(start_paused = true)]
     async fn many_hanging_containers_delay_a_listing_by_seconds_only() {
-        let states = States::default();
-        let listed = summary(Listed::RUNNING, "Up 2 minutes");
+        let states = StateCache::default();
+        let listed = summary(ListedState::RUNNING, "Up 2 minutes");
         let began = Instant::now();
         let deadline = listing_deadline();
         for n in 0..1_000 {
@@ -263,7 +267,7 @@ mod tests {
             );
         }
         assert_eq!(began.elapsed(), INSPECT_ALL_TIMEOUT);
-        // The next listing begins with the containers that were not inspected.
+        // The next listing inspects the containers that were skipped.
         let answer = async { Ok(Some(ContainerState::Created)) };
         let result = states
             .get_or_inspect("999", &listed, listing_deadline(), answer)

@@ -34,13 +34,13 @@ pub(super) fn read_pods(summaries: &[ContainerSummary]) -> Vec<PodUsage> {
 /// `systemd`.
 pub(super) fn read_container(id: &str) -> Option<Usage> {
     let root = Path::new("/sys/fs/cgroup");
-    let groups = [
+    let cgroups = [
         format!("docker/{id}"),
         format!("system.slice/docker-{id}.scope"),
     ];
-    groups.iter().find_map(|group| {
-        let v1 = |controller: &str| root.join(controller).join(group);
-        cgroup_usage::read_v2(&root.join(group))
-            .or_else(|| cgroup_usage::read_v1(&v1("cpuacct"), &v1("memory")))
+    cgroups.iter().find_map(|cgroup| {
+        let v1_path = |controller: &str| root.join(controller).join(cgroup);
+        cgroup_usage::read_v2(&root.join(cgroup))
+            .or_else(|| cgroup_usage::read_v1(&v1_path("cpuacct"), &v1_path("memory")))
     })
 }

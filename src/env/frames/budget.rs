@@ -28,7 +28,8 @@ pub(super) struct Share {
 }
 
 impl Budget {
-    pub(super) fn share(&self) -> Share {
+    /// Counts a new connection until the returned [`Share`] is dropped.
+    pub(super) fn add_connection(&self) -> Share {
         let totals = Rc::clone(&self.0);
         totals.connections.set(totals.connections.get() + 1);
         Share { totals, bytes: 0 }
@@ -38,7 +39,7 @@ impl Budget {
 impl Share {
     /// Sets how many bytes this connection holds. Returns false if the caller must close the connection. That is the
     /// case when the budget is exceeded and this connection holds more than an equal share of it.
-    pub(super) fn hold(&mut self, bytes: usize) -> bool {
+    pub(super) fn set_usage(&mut self, bytes: usize) -> bool {
         let total = self.totals.bytes.get() - self.bytes + bytes;
         self.totals.bytes.set(total);
         self.bytes = bytes;
@@ -49,7 +50,7 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.hold(0);
+        self.set_usage(0);
         self.totals
             .connections
             .set(self.totals.connections.get() - 1);
@@ -63,19 +64,19 @@ mod tests {
     #[test]
     fn the_connection_that_holds_the_most_bytes_is_closed() {
         let budget = Budget::default();
-        let (mut greedy, mut modest) = (budget.share(), budget.share());
-        assert!(greedy.hold(UNFINISHED_BYTES_MAX));
+        let (mut large, mut small) = (budget.add_connection(), budget.add_connection());
+        assert!(large.set_usage(UNFINISHED_BYTES_MAX));
         assert!(
-            modest.hold(1_000),
+            small.set_usage(1_000),
             "a connection below its share should stay open"
         );
-        assert!(!greedy.hold(UNFINISHED_BYTES_MAX));
-        drop(greedy);
+        assert!(!large.set_usage(UNFINISHED_BYTES_MAX));
+        drop(large);
         assert!(
-            modest.hold(UNFINISHED_BYTES_MAX),
+            small.set_usage(UNFINISHED_BYTES_MAX),
             "the only connection should be allowed the whole budget"
         );
-        drop(modest);
+        drop(small);
         assert_eq!(budget.0.bytes.get(), 0);
     }
 }

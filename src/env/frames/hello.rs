@@ -1,4 +1,4 @@
-//! The handshake of a connection: one message each way, with timeouts.
+//! The handshake of a connection: each side sends one "hello" message, with a timeout.
 //!
 //! The side that connects sends first, so that the other side can check the message before it answers. The callers
 //! define the content of the messages. This module only adds a preamble that identifies the protocol.
@@ -15,7 +15,7 @@ use super::{BoxStream, ConnectionError, HEADER_BYTES, decode};
 /// Timeout for sending or for receiving one handshake message.
 pub const HELLO_MS_MAX: u64 = 2_000;
 
-/// The most bytes of a handshake message.
+/// The maximum size of a handshake message.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;
 
 /// The name and version of the protocol. These bytes cannot be mistaken for a frame header, or for the start of HTTP
@@ -30,10 +30,10 @@ pub async fn write_hello<H: Serialize>(
     let mut buffer = Vec::from(PREAMBLE);
     buffer.extend([0; HEADER_BYTES]);
     rmp_serde::encode::write_named(&mut buffer, hello)
-        .map_err(|error| ConnectionError::Unwritable(error.to_string()))?;
-    let start = PREAMBLE.len() + HEADER_BYTES;
-    let bytes = check_size(buffer.len() - start)?;
-    buffer[PREAMBLE.len()..start].copy_from_slice(&(bytes as u32).to_be_bytes());
+        .map_err(|error| ConnectionError::Encode(error.to_string()))?;
+    let body_start = PREAMBLE.len() + HEADER_BYTES;
+    let bytes = check_size(buffer.len() - body_start)?;
+    buffer[PREAMBLE.len()..body_start].copy_from_slice(&(bytes as u32).to_be_bytes());
     let write = async {
         stream.write_all(&buffer).await?;
         Ok(stream.flush().await?)
@@ -47,7 +47,7 @@ pub async fn read_hello<H: DeserializeOwned>(stream: &mut BoxStream) -> Result<H
         let mut preamble = [0; PREAMBLE.len()];
         stream.read_exact(&mut preamble).await?;
         if preamble != PREAMBLE {
-            return Err(ConnectionError::Foreign);
+            return Err(ConnectionError::WrongProtocol);
         }
         let mut body = vec![0; check_size(stream.read_u32().await? as usize)?];
         stream.read_exact(&mut body).await?;
@@ -65,9 +65,9 @@ fn check_size(bytes: usize) -> Result<usize, ConnectionError> {
 
 async fn with_timeout<T>(
     ms: u64,
-    step: impl Future<Output = Result<T, ConnectionError>>,
+    operation: impl Future<Output = Result<T, ConnectionError>>,
 ) -> Result<T, ConnectionError> {
     let duration = Duration::from_millis(ms);
     let timed_out = |_| Err(ConnectionError::Silent(duration));
-    timeout(duration, step).await.unwrap_or_else(timed_out)
+    timeout(duration, operation).await.unwrap_or_else(timed_out)
 }

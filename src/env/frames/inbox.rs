@@ -1,6 +1,6 @@
 //! [`Inbox`]: the receiving half of a connection. It reads only when polled, so a busy caller slows the peer down
 //! instead of filling a queue. If the caller stops polling, the sockets' buffers fill up and the peer's writes block.
-//! When they have blocked for the whole silence timeout, the peer closes the connection.
+//! When a write has blocked for [`Timeouts::silence`], the peer closes the connection.
 //!
 //! An idle inbox holds no buffer, because a node may have thousands of idle connections.
 
@@ -22,27 +22,29 @@ use super::budget::Share;
 use super::outbox::{Phase, Shared};
 use super::shape::count_values;
 use super::{
-    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts,
-    decode,
+    BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
+    Timeouts, decode,
 };
 
-/// Bytes read at once.
+/// The maximum number of bytes that are read at once.
 const READ_BYTES: usize = 16 << 10;
 
 /// The receiving half of a connection, as a `Stream` of messages. The stream ends after the peer's farewell (its
 /// closing frame), after an error, or when the [`Outbox`](super::Outbox) is dropped. Dropping the inbox closes the
 /// connection.
 pub struct Inbox<R> {
-    read: Option<ReadHalf<BoxStream>>,
+    /// `None` after the connection has ended.
+    read_half: Option<ReadHalf<BoxStream>>,
     buffer: BytesMut,
-    /// The most bytes of one frame.
+    /// The maximum size of a frame.
     bytes_max: usize,
     /// The maximum number of MessagePack values in one message. `None` means the default limit.
     values_max: Option<usize>,
-    share: Share,
-    /// The timer for the peer's silence, kept between polls. It fires only after tokio has checked the sockets once
+    /// This connection's part of the memory budget.
+    budget_share: Share,
+    /// Fires when the peer has been silent for too long. The timer is kept between polls. It fires only after tokio has checked the sockets once
     /// more. So a caller that was busy for longer than the timeout still receives the data that arrived meanwhile.
-    deadline: Option<Pin<Box<Sleep>>>,
+    silence_timer: Option<Pin<Box<Sleep>>>,
     shared: Rc<Shared>,
     timeouts: Timeouts,
     message: PhantomData<fn() -> R>,
@@ -50,18 +52,18 @@ pub struct Inbox<R> {
 
 impl<R> Inbox<R> {
     pub(super) fn new(
-        read: ReadHalf<BoxStream>,
+        read_half: ReadHalf<BoxStream>,
         shared: Rc<Shared>,
         timeouts: Timeouts,
-        share: Share,
+        budget_share: Share,
     ) -> Self {
         Self {
-            read: Some(read),
+            read_half: Some(read_half),
             buffer: BytesMut::new(),
             bytes_max: FRAME_BYTES_MAX,
             values_max: None,
-            share,
-            deadline: None,
+            budget_share,
+            silence_timer: None,
             shared,
             timeouts,
             message: PhantomData,
@@ -69,7 +71,7 @@ impl<R> Inbox<R> {
     }
 
     /// Lowers the maximum frame size, for an untrusted peer. A larger frame closes the connection, and is not read.
-    pub fn limit(&mut self, bytes_max: usize) {
+    pub fn limit_frame_size(&mut self, bytes_max: usize) {
         self.bytes_max = self.bytes_max.min(bytes_max);
     }
 
@@ -81,10 +83,10 @@ impl<R> Inbox<R> {
 
     fn end(&mut self, phase: Phase) {
         self.buffer = BytesMut::new();
-        self.share.hold(0);
-        self.deadline = None;
-        if let Some(read) = self.read.take() {
-            self.shared.release_read_half(read);
+        self.budget_share.set_usage(0);
+        self.silence_timer = None;
+        if let Some(read_half) = self.read_half.take() {
+            self.shared.release_read_half(read_half);
             self.shared.close(phase);
         }
     }
@@ -116,8 +118,8 @@ impl<R: DeserializeOwned> Inbox<R> {
             let header = u32::from_be_bytes(*header);
             let bytes = header as usize;
             match header {
-                HEARTBEAT => self.buffer.advance(HEADER_BYTES),
-                FAREWELL => return Ok(Some(Frame::Farewell)),
+                HEARTBEAT_HEADER => self.buffer.advance(HEADER_BYTES),
+                FAREWELL_HEADER => return Ok(Some(Frame::Farewell)),
                 _ if bytes > self.bytes_max => {
                     let max = self.bytes_max;
                     return Err(ConnectionError::TooLarge { bytes, max });
@@ -128,11 +130,11 @@ impl<R: DeserializeOwned> Inbox<R> {
                         && count_values(&body[..bytes]).is_ok_and(|values| values > max)
                     {
                         let reason = format!("it has more than {max} values");
-                        return Err(ConnectionError::Unreadable(reason));
+                        return Err(ConnectionError::Decode(reason));
                     }
                     let message = decode(&body[..bytes])?;
                     self.buffer.advance(HEADER_BYTES + bytes);
-                    self.share.hold(self.buffer.len());
+                    self.budget_share.set_usage(self.buffer.len());
                     return Ok(Some(Frame::Message(message)));
                 }
             }
@@ -142,24 +144,25 @@ impl<R: DeserializeOwned> Inbox<R> {
     /// Reads some bytes, or returns why the connection has ended.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         if self.buffer.is_empty() {
+            // Free the buffer's memory while the connection is idle.
             self.buffer = BytesMut::new();
         }
         let mut chunk = [const { MaybeUninit::uninit() }; READ_BYTES];
         let mut chunk = ReadBuf::uninit(&mut chunk);
-        let read = self
-            .read
+        let read_half = self
+            .read_half
             .as_mut()
             .expect("polled only while the stream is open");
-        if Pin::new(read).poll_read(cx, &mut chunk)?.is_ready() {
+        if Pin::new(read_half).poll_read(cx, &mut chunk)?.is_ready() {
             if chunk.filled().is_empty() {
                 return Poll::Ready(Err(ConnectionError::Gone(io::ErrorKind::UnexpectedEof)));
             }
             self.buffer.extend_from_slice(chunk.filled());
-            if !self.share.hold(self.buffer.len()) {
-                return Poll::Ready(Err(ConnectionError::Crowded));
+            if !self.budget_share.set_usage(self.buffer.len()) {
+                return Poll::Ready(Err(ConnectionError::OverBudget));
             }
             let deadline = Instant::now() + self.timeouts.silence;
-            if let Some(sleep) = &mut self.deadline {
+            if let Some(sleep) = &mut self.silence_timer {
                 sleep.as_mut().reset(deadline);
             }
             return Poll::Ready(Ok(()));
@@ -173,9 +176,9 @@ impl<R: DeserializeOwned> Inbox<R> {
 
     fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let silence = self.timeouts.silence;
-        let start = || Box::pin(sleep_until(Instant::now() + silence));
-        let deadline = self.deadline.get_or_insert_with(start);
-        ready!(deadline.as_mut().poll(cx));
+        let start_timer = || Box::pin(sleep_until(Instant::now() + silence));
+        let silence_timer = self.silence_timer.get_or_insert_with(start_timer);
+        ready!(silence_timer.as_mut().poll(cx));
         Poll::Ready(Err(ConnectionError::Silent(silence)))
     }
 }
@@ -189,7 +192,7 @@ impl<R: DeserializeOwned> Stream for Inbox<R> {
     type Item = Result<R, ConnectionError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.read.is_none() {
+        if self.read_half.is_none() {
             return Poll::Ready(None);
         }
         if self.shared.phase() == Phase::Closing {
@@ -198,7 +201,7 @@ impl<R: DeserializeOwned> Stream for Inbox<R> {
         }
         let polled = ready!(self.poll_message(cx));
         if !matches!(polled, Ok(Some(_))) {
-            self.end(Phase::Over);
+            self.end(Phase::Closed);
         }
         Poll::Ready(polled.transpose())
     }

@@ -19,7 +19,8 @@ use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 
 use super::{
-    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts,
+    BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
+    Timeouts,
 };
 use crate::env::timers;
 
@@ -56,7 +57,7 @@ pub enum SendError {
     },
     /// The message cannot be encoded as MessagePack.
     #[error("cannot encode a message: {0}")]
-    Unwritable(String),
+    Encode(String),
 }
 
 /// The sending half of a connection. When the outbox is dropped, the queued messages and a farewell (the closing frame)
@@ -114,15 +115,15 @@ impl<S> Drop for Outbox<S> {
     }
 }
 
-/// The state of a connection. It only moves forward.
+/// The state of a connection. A connection never returns to an earlier phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Both halves are in use.
     Open,
-    /// One half was dropped. What is queued is still sent, then a farewell.
+    /// The inbox or the outbox was dropped. The queued frames are still sent, followed by a farewell.
     Closing,
     /// The peer is gone or has sent a farewell, so nothing more is sent.
-    Over,
+    Closed,
 }
 
 /// State that both halves of a connection share with its writing task.
@@ -133,7 +134,7 @@ pub(super) struct Shared {
     progress: Notify,
     phase: Cell<Phase>,
     failure: RefCell<Option<ConnectionError>>,
-    reader: RefCell<Option<Waker>>,
+    inbox_waker: RefCell<Option<Waker>>,
     released_read_half: RefCell<Option<ReadHalf<BoxStream>>>,
 }
 
@@ -145,7 +146,7 @@ impl Shared {
             progress: Notify::new(),
             phase: Cell::new(Phase::Open),
             failure: RefCell::default(),
-            reader: RefCell::default(),
+            inbox_waker: RefCell::default(),
             released_read_half: RefCell::default(),
         })
     }
@@ -159,19 +160,19 @@ impl Shared {
         self.phase.set(self.phase.get().max(phase));
         self.has_work.notify_one();
         self.progress.notify_waiters();
-        if let Some(reader) = self.reader.take() {
-            reader.wake();
+        if let Some(inbox_waker) = self.inbox_waker.take() {
+            inbox_waker.wake();
         }
     }
 
-    /// Waits until few bytes are unsent, or the connection has ended.
+    /// Waits until at most [`OUTBOX_READY_BYTES_MAX`] bytes are unsent, or the connection has ended.
     async fn wait_until_drained(&self) {
         loop {
             // Register first, then check, so that no notification is missed in between.
             let mut progress = std::pin::pin!(self.progress.notified());
             progress.as_mut().enable();
-            let unsent = self.queue.borrow().unsent();
-            if unsent <= OUTBOX_READY_BYTES_MAX || self.phase.get() != Phase::Open {
+            let unsent_bytes = self.queue.borrow().unsent_bytes();
+            if unsent_bytes <= OUTBOX_READY_BYTES_MAX || self.phase.get() != Phase::Open {
                 return;
             }
             progress.await;
@@ -193,31 +194,31 @@ impl Shared {
         }
     }
 
-    /// Why writing failed. Returned only once.
+    /// Returns why writing failed. Later calls return `None`.
     pub(super) fn take_failure(&self) -> Option<ConnectionError> {
         self.failure.take()
     }
 
     /// Registers the waker of the task that polls the inbox. That task is woken when the connection ends.
-    pub(super) fn wake_on_close(&self, reader: &Waker) {
-        *self.reader.borrow_mut() = Some(reader.clone());
+    pub(super) fn wake_on_close(&self, inbox_waker: &Waker) {
+        *self.inbox_waker.borrow_mut() = Some(inbox_waker.clone());
     }
 
     /// Waits for the next thing to write.
-    async fn next(&self) -> Next {
+    async fn next_write(&self) -> NextWrite {
         loop {
             let frames = self.queue.borrow_mut().take();
             match self.phase.get() {
-                Phase::Over => return Next::Nothing,
-                _ if !frames.is_empty() => return Next::Frames(frames),
-                Phase::Closing => return Next::Farewell,
+                Phase::Closed => return NextWrite::Nothing,
+                _ if !frames.is_empty() => return NextWrite::Frames(frames),
+                Phase::Closing => return NextWrite::Farewell,
                 Phase::Open => self.has_work.notified().await,
             }
         }
     }
 }
 
-enum Next {
+enum NextWrite {
     Frames(BytesMut),
     Farewell,
     Nothing,
@@ -225,38 +226,40 @@ enum Next {
 
 /// Frames that are not yet being written.
 ///
-/// Invariants: `frames` holds `messages` complete frames, at most [`OUTBOX_MESSAGES_MAX`]; together with `in_flight` it
-/// has at most [`OUTBOX_BYTES_MAX`] bytes.
+/// Invariants: `frames` holds `message_count` complete frames, and that count is at most [`OUTBOX_MESSAGES_MAX`].
+/// `unsent_bytes()` is at most [`OUTBOX_BYTES_MAX`].
 #[derive(Debug, Default)]
 struct Queue {
     frames: BytesMut,
-    messages: usize,
-    in_flight: usize,
+    message_count: usize,
+    /// The bytes that the writing task has taken from the queue, but has not written yet.
+    bytes_in_flight: usize,
 }
 
 impl Queue {
     fn push<S: Serialize>(&mut self, message: &S) -> Result<(), SendError> {
-        if self.messages >= OUTBOX_MESSAGES_MAX {
+        if self.message_count >= OUTBOX_MESSAGES_MAX {
             return Err(SendError::Full);
         }
         let start = self.frames.len();
         let pushed = self.encode(start, message);
         match pushed {
-            Ok(()) => self.messages += 1,
+            Ok(()) => self.message_count += 1,
             Err(_) => self.frames.truncate(start),
         }
         pushed
     }
 
     fn encode<S: Serialize>(&mut self, start: usize, message: &S) -> Result<(), SendError> {
+        // A placeholder for the header, which is filled in when the length is known.
         self.frames.put_u32(0);
         rmp_serde::encode::write_named(&mut (&mut self.frames).writer(), message)
-            .map_err(|error| SendError::Unwritable(error.to_string()))?;
+            .map_err(|error| SendError::Encode(error.to_string()))?;
         let bytes = self.frames.len() - start - HEADER_BYTES;
         if bytes > FRAME_BYTES_MAX {
             return Err(SendError::TooLarge { bytes });
         }
-        if self.frames.len() + self.in_flight > OUTBOX_BYTES_MAX {
+        if self.frames.len() + self.bytes_in_flight > OUTBOX_BYTES_MAX {
             return Err(SendError::Full);
         }
         let header = u32::try_from(bytes).expect("a frame is far smaller than 4 GiB");
@@ -264,19 +267,19 @@ impl Queue {
         Ok(())
     }
 
-    fn unsent(&self) -> usize {
-        self.frames.len() + self.in_flight
+    fn unsent_bytes(&self) -> usize {
+        self.frames.len() + self.bytes_in_flight
     }
 
     fn take(&mut self) -> BytesMut {
-        self.messages = 0;
-        self.in_flight = self.frames.len();
+        self.message_count = 0;
+        self.bytes_in_flight = self.frames.len();
         mem::take(&mut self.frames)
     }
 }
 
 /// The writing task. It runs until the connection ends.
-pub(super) async fn write(
+pub(super) async fn run_writer(
     mut stream: WriteHalf<BoxStream>,
     shared: Rc<Shared>,
     timeouts: Timeouts,
@@ -285,7 +288,7 @@ pub(super) async fn write(
         Ok(()) => linger(&shared).await,
         Err(error) => {
             *shared.failure.borrow_mut() = Some(error);
-            shared.close(Phase::Over);
+            shared.close(Phase::Closed);
         }
     }
 }
@@ -296,14 +299,14 @@ async fn write_frames(
     timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     loop {
-        match timeout_at(timers::deadline(timeouts.heartbeat), shared.next()).await {
-            Ok(Next::Frames(frames)) => write_all(stream, frames, shared, timeouts).await?,
-            Err(_idle) => write_header(stream, HEARTBEAT, timeouts).await?,
-            Ok(Next::Farewell) => {
-                write_header(stream, FAREWELL, timeouts).await?;
+        match timeout_at(timers::deadline(timeouts.heartbeat), shared.next_write()).await {
+            Ok(NextWrite::Frames(frames)) => write_all(stream, frames, shared, timeouts).await?,
+            Err(_idle) => write_header(stream, HEARTBEAT_HEADER, timeouts).await?,
+            Ok(NextWrite::Farewell) => {
+                write_header(stream, FAREWELL_HEADER, timeouts).await?;
                 break;
             }
-            Ok(Next::Nothing) => break,
+            Ok(NextWrite::Nothing) => break,
         }
     }
     with_timeout(timeouts.silence, stream.shutdown()).await
@@ -322,7 +325,7 @@ async fn write_all(
             return Err(ConnectionError::Gone(io::ErrorKind::WriteZero));
         }
         frames.advance(written);
-        shared.queue.borrow_mut().in_flight = frames.len();
+        shared.queue.borrow_mut().bytes_in_flight = frames.len();
         shared.progress.notify_waiters();
     }
     with_timeout(timeouts.silence, stream.flush()).await

@@ -12,7 +12,7 @@ pub const MESSAGE_DEPTH_MAX: usize = 144;
 ///
 /// Valid messages stay below this limit. A frame full of the smallest Raft log entries has half a million values, and a
 /// forwarded request is bounded by the API's limit for request bodies. A decoded JSON value usually takes 32 bytes of
-/// memory. In the worst case, an array of maps with one entry each, it takes 350 bytes on average.
+/// memory. The worst case is an array of maps with one entry each, where a value takes 350 bytes on average.
 pub const MESSAGE_VALUES_MAX: usize = 1 << 20;
 
 /// Why a message is not decoded.
@@ -37,9 +37,9 @@ pub(super) enum InvalidFrame {
 
 /// The header of a value (<https://github.com/msgpack/msgpack/blob/master/spec.md>).
 enum Header {
-    /// The value has this many more bytes.
+    /// A value that contains no other values. This many bytes follow the header.
     Scalar(usize),
-    /// The value contains this many values.
+    /// An array or a map with this many values. A map's keys count as values.
     Container(usize),
 }
 
@@ -48,7 +48,7 @@ pub(super) fn check(message: &[u8]) -> Result<(), InvalidFrame> {
     count_values(message).map(drop)
 }
 
-/// Like [`check`], and returns the number of values.
+/// Like [`check`], but also returns the number of values.
 pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
     let mut rest = message;
     // For each open level: how many values are still to come.
@@ -84,25 +84,30 @@ pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
 
 fn read_header(rest: &mut &[u8]) -> Result<Header, InvalidFrame> {
     use Header::{Container, Scalar};
-    let first = take(rest, 1)?[0];
-    let low_bits = |bits: u8| usize::from(first & bits);
-    Ok(match first {
+    let marker = take(rest, 1)?[0];
+    let low_bits = |mask: u8| usize::from(marker & mask);
+    Ok(match marker {
+        // Small integers, nil and booleans; then short maps, arrays and strings.
         0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => Scalar(0),
         0x80..=0x8f => Container(2 * low_bits(0x0f)),
         0x90..=0x9f => Container(low_bits(0x0f)),
         0xa0..=0xbf => Scalar(low_bits(0x1f)),
+        // Binary data and strings.
         0xc4 | 0xd9 => Scalar(read_length(rest, 1)?),
         0xc5 | 0xda => Scalar(read_length(rest, 2)?),
         0xc6 | 0xdb => Scalar(read_length(rest, 4)?),
-        // Extensions have one more byte for their type; numbers have 1, 2, 4 or 8 bytes.
+        // Extensions, which have one more byte for their type.
         0xc7 => Scalar(read_length(rest, 1)? + 1),
         0xc8 => Scalar(read_length(rest, 2)? + 1),
         0xc9 => Scalar(read_length(rest, 4)? + 1),
+        // Numbers.
         0xca | 0xce | 0xd2 => Scalar(4),
         0xcb | 0xcf | 0xd3 => Scalar(8),
         0xcc | 0xd0 => Scalar(1),
         0xcd | 0xd1 => Scalar(2),
-        0xd4..=0xd8 => Scalar((1 << (first - 0xd4)) + 1),
+        // Extensions of a fixed size.
+        0xd4..=0xd8 => Scalar((1 << (marker - 0xd4)) + 1),
+        // Arrays and maps.
         0xdc => Container(read_length(rest, 2)?),
         0xdd => Container(read_length(rest, 4)?),
         0xde => Container(2 * read_length(rest, 2)?),
@@ -111,17 +116,17 @@ fn read_header(rest: &mut &[u8]) -> Result<Header, InvalidFrame> {
     })
 }
 
-/// A big-endian number with this many bytes, 4 at most.
+/// Reads a big-endian length that is encoded in `bytes` bytes (at most 4).
 fn read_length(rest: &mut &[u8], bytes: usize) -> Result<usize, InvalidFrame> {
     let digits = take(rest, bytes)?.iter();
     Ok(digits.fold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
 fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], InvalidFrame> {
-    let (taken, left) = rest
+    let (taken, remainder) = rest
         .split_at_checked(bytes)
         .ok_or(InvalidFrame::Truncated)?;
-    *rest = left;
+    *rest = remainder;
     Ok(taken)
 }
 
@@ -131,6 +136,7 @@ mod tests {
 
     use super::*;
 
+    /// A `nil` inside `levels` nested arrays.
     fn nested(levels: usize) -> Vec<u8> {
         let mut message = vec![0x91; levels];
         message.push(0xc0);
@@ -139,8 +145,8 @@ mod tests {
 
     #[test]
     fn every_kind_of_encoded_value_passes_the_check() {
-        let long = "x".repeat(70_000);
-        let many: Vec<u32> = (0..70_000).collect();
+        let long_text = "x".repeat(70_000);
+        let long_array: Vec<u32> = (0..70_000).collect();
         let floats = vec![1.5; 300];
         let numbers = json!([
             0,
@@ -154,18 +160,18 @@ mod tests {
             -200,
             -40_000
         ]);
-        let wide: Value = (0..20).map(|n| (n.to_string(), json!(n))).collect();
+        let large_map: Value = (0..20).map(|n| (n.to_string(), json!(n))).collect();
         let all = json!([
             null,
             true,
             "",
-            &long[..40],
-            &long[..300],
-            long,
-            many,
+            &long_text[..40],
+            &long_text[..300],
+            long_text,
+            long_array,
             floats,
             numbers,
-            wide,
+            large_map,
             {},
             []
         ]);
@@ -208,6 +214,7 @@ mod tests {
             Err(InvalidFrame::TooDeep)
         );
         assert_eq!(check(&nested(1 << 20)), Err(InvalidFrame::TooDeep));
+        // An array of `count` times `nil`.
         let nils = |count: usize| {
             let mut message = vec![0xdd];
             message.extend((count as u32).to_be_bytes());

@@ -14,7 +14,7 @@ use super::*;
 
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(SILENCE_MS_MAX);
 
-/// Like the size of a socket's buffer.
+/// The capacity of an in-memory pipe. It is similar to a socket's buffer.
 const PIPE_BYTES: usize = 64 << 10;
 
 type TextConnection = (Outbox<String>, Inbox<String>);
@@ -23,7 +23,7 @@ async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().run_until(test).await
 }
 
-fn pair() -> (TextConnection, TextConnection) {
+fn connected_pair() -> (TextConnection, TextConnection) {
     let (one, other) = duplex(PIPE_BYTES);
     (open(Box::new(one)), open(Box::new(other)))
 }
@@ -44,14 +44,14 @@ fn frame(message: &str) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn messages_arrive_in_order_both_ways() {
     in_local_set(async {
-        let ((out_one, mut in_one), (out_other, mut in_other)) = pair();
+        let ((outbox_a, mut inbox_a), (outbox_b, mut inbox_b)) = connected_pair();
         for n in 0..100 {
-            out_one.send(&format!("to {n}")).unwrap();
-            out_other.send(&format!("back {n}")).unwrap();
+            outbox_a.send(&format!("to {n}")).unwrap();
+            outbox_b.send(&format!("back {n}")).unwrap();
         }
         for n in 0..100 {
-            assert_eq!(in_other.next().await, Some(Ok(format!("to {n}"))));
-            assert_eq!(in_one.next().await, Some(Ok(format!("back {n}"))));
+            assert_eq!(inbox_b.next().await, Some(Ok(format!("to {n}"))));
+            assert_eq!(inbox_a.next().await, Some(Ok(format!("back {n}"))));
         }
     })
     .await;
@@ -74,22 +74,22 @@ async fn queued_messages_go_out_in_one_write() {
 #[tokio::test(start_paused = true)]
 async fn heartbeats_keep_an_idle_connection_open() {
     in_local_set(async {
-        let ((out_one, mut in_one), (out_other, mut in_other)) = pair();
+        let ((outbox_a, mut inbox_a), (outbox_b, mut inbox_b)) = connected_pair();
         let start = Instant::now();
         let hour = Duration::from_secs(3_600);
         tokio::task::spawn_local(async move {
             sleep(hour).await;
-            out_one.send(&"still there".into()).unwrap();
+            outbox_a.send(&"still there".into()).unwrap();
         });
-        assert_eq!(in_other.next().await, Some(Ok("still there".into())));
+        assert_eq!(inbox_b.next().await, Some(Ok("still there".into())));
         assert_eq!(start.elapsed(), hour);
         assert_eq!(
-            in_other.next().await,
+            inbox_b.next().await,
             None,
             "the inbox should end when the sender's outbox is dropped"
         );
-        drop(out_other);
-        assert_eq!(in_one.next().await, None);
+        drop(outbox_b);
+        assert_eq!(inbox_a.next().await, None);
     })
     .await;
 }
@@ -130,12 +130,12 @@ async fn frequent_polling_does_not_hide_silence() {
 #[tokio::test(start_paused = true)]
 async fn a_reader_that_polls_late_does_not_report_its_peer_as_silent() {
     in_local_set(async {
-        let ((_out_one, mut in_one), (out_other, _in_other)) = pair();
-        let first = tokio::time::timeout(Duration::from_millis(1), in_one.next()).await;
+        let ((_outbox_a, mut inbox_a), (outbox_b, _inbox_b)) = connected_pair();
+        let first = tokio::time::timeout(Duration::from_millis(1), inbox_a.next()).await;
         assert!(first.is_err(), "no message should have arrived yet");
         sleep(3 * SILENCE_TIMEOUT).await;
-        out_other.send(&"alive".into()).unwrap();
-        assert_eq!(in_one.next().await, Some(Ok("alive".into())));
+        outbox_b.send(&"alive".into()).unwrap();
+        assert_eq!(inbox_a.next().await, Some(Ok("alive".into())));
     })
     .await;
 }
@@ -160,10 +160,11 @@ async fn a_slowly_arriving_frame_does_not_count_as_silence() {
 
 #[tokio::test(start_paused = true)]
 async fn eof_without_farewell_reports_the_peer_as_gone() {
-    for partial in [&[][..], &[0, 0], &[0, 0, 0, 9, 1], &[0, 0, 0, 0]] {
+    // The stream ends: at once, inside a header, inside a body, and after a heartbeat.
+    for last_bytes in [&[][..], &[0, 0], &[0, 0, 0, 9, 1], &[0, 0, 0, 0]] {
         in_local_set(async {
             let ((outbox, mut inbox), mut peer) = with_raw_peer();
-            peer.write_all(partial).await.unwrap();
+            peer.write_all(last_bytes).await.unwrap();
             drop(peer);
             let gone = inbox.next().await.unwrap().unwrap_err();
             assert_eq!(gone, ConnectionError::Gone(io::ErrorKind::UnexpectedEof));
@@ -177,14 +178,14 @@ async fn eof_without_farewell_reports_the_peer_as_gone() {
 #[tokio::test(start_paused = true)]
 async fn messages_queued_before_closing_are_delivered() {
     in_local_set(async {
-        let ((out_one, in_one), (_out_other, mut in_other)) = pair();
+        let ((outbox_a, inbox_a), (_outbox_b, mut inbox_b)) = connected_pair();
         let large = "x".repeat(3 * PIPE_BYTES);
-        out_one.send(&large).unwrap();
-        out_one.send(&"last words".into()).unwrap();
-        drop((out_one, in_one));
-        assert_eq!(in_other.next().await, Some(Ok(large)));
-        assert_eq!(in_other.next().await, Some(Ok("last words".into())));
-        assert_eq!(in_other.next().await, None);
+        outbox_a.send(&large).unwrap();
+        outbox_a.send(&"last words".into()).unwrap();
+        drop((outbox_a, inbox_a));
+        assert_eq!(inbox_b.next().await, Some(Ok(large)));
+        assert_eq!(inbox_b.next().await, Some(Ok("last words".into())));
+        assert_eq!(inbox_b.next().await, None);
     })
     .await;
 }
@@ -192,16 +193,16 @@ async fn messages_queued_before_closing_are_delivered() {
 #[tokio::test(start_paused = true)]
 async fn dropping_either_half_closes_the_other_half() {
     in_local_set(async {
-        let ((out_one, mut in_one), (out_other, in_other)) = pair();
-        drop(in_other);
-        assert_eq!(out_other.send(&String::new()), Err(SendError::Closed));
-        assert_eq!(in_one.next().await, None);
-        assert_eq!(out_one.send(&String::new()), Err(SendError::Closed));
+        let ((outbox_a, mut inbox_a), (outbox_b, inbox_b)) = connected_pair();
+        drop(inbox_b);
+        assert_eq!(outbox_b.send(&String::new()), Err(SendError::Closed));
+        assert_eq!(inbox_a.next().await, None);
+        assert_eq!(outbox_a.send(&String::new()), Err(SendError::Closed));
 
-        let ((out_one, mut in_one), _other) = pair();
-        let ended = tokio::task::spawn_local(async move { in_one.next().await });
+        let ((outbox_a, mut inbox_a), _other) = connected_pair();
+        let ended = tokio::task::spawn_local(async move { inbox_a.next().await });
         sleep(HEARTBEAT_INTERVAL).await;
-        drop(out_one);
+        drop(outbox_a);
         assert_eq!(ended.await.unwrap(), None);
     })
     .await;
@@ -219,7 +220,11 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
         assert_eq!(outbox.send(&megabyte), Err(SendError::Full));
         outbox.send(&"a small one still fits".into()).unwrap();
         tokio::task::spawn_local(async move {
-            while peer.write_all(&HEARTBEAT.to_be_bytes()).await.is_ok() {
+            while peer
+                .write_all(&HEARTBEAT_HEADER.to_be_bytes())
+                .await
+                .is_ok()
+            {
                 sleep(HEARTBEAT_INTERVAL).await;
             }
         });
@@ -235,10 +240,10 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
 #[tokio::test(start_paused = true)]
 async fn a_full_outbox_accepts_messages_again_after_it_is_drained() {
     in_local_set(async {
-        let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
+        let ((outbox, _inbox), (_outbox_b, mut inbox_b)) = connected_pair();
         let sent = (0..).take_while(|_| outbox.send(&String::new()).is_ok());
         assert_eq!(sent.count(), OUTBOX_MESSAGES_MAX);
-        assert_eq!(in_other.next().await, Some(Ok(String::new())));
+        assert_eq!(inbox_b.next().await, Some(Ok(String::new())));
         outbox.send(&String::new()).unwrap();
     })
     .await;
@@ -247,13 +252,14 @@ async fn a_full_outbox_accepts_messages_again_after_it_is_drained() {
 #[tokio::test(start_paused = true)]
 async fn an_oversized_message_leaves_the_queue_unchanged() {
     in_local_set(async {
-        let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
+        let ((outbox, _inbox), (_outbox_b, mut inbox_b)) = connected_pair();
         let refused = outbox.send(&"x".repeat(FRAME_BYTES_MAX)).unwrap_err();
+        // MessagePack puts a header of 5 bytes before a long string.
         let bytes = FRAME_BYTES_MAX + 5;
         assert_eq!(refused, SendError::TooLarge { bytes });
         let largest = "x".repeat(FRAME_BYTES_MAX - 5);
         outbox.send(&largest).unwrap();
-        assert_eq!(in_other.next().await, Some(Ok(largest)));
+        assert_eq!(inbox_b.next().await, Some(Ok(largest)));
     })
     .await;
 }
@@ -262,18 +268,18 @@ async fn an_oversized_message_leaves_the_queue_unchanged() {
 async fn bad_frames_are_errors_and_end_the_connection() {
     let too_large = (FRAME_BYTES_MAX as u32 + 1).to_be_bytes();
     let not_a_string = [0, 0, 0, 1, 0xc0];
-    for bad in [&too_large[..], &not_a_string] {
+    for bad_frame in [&too_large[..], &not_a_string] {
         in_local_set(async {
             let ((_outbox, mut inbox), mut peer) = with_raw_peer();
             peer.write_all(&frame("good")).await.unwrap();
-            peer.write_all(bad).await.unwrap();
-            peer.write_all(&frame("unheard")).await.unwrap();
+            peer.write_all(bad_frame).await.unwrap();
+            peer.write_all(&frame("never delivered")).await.unwrap();
             assert_eq!(inbox.next().await, Some(Ok("good".into())));
             let error = inbox.next().await.unwrap().unwrap_err();
             assert!(
                 matches!(
                     error,
-                    ConnectionError::TooLarge { .. } | ConnectionError::Unreadable(_)
+                    ConnectionError::TooLarge { .. } | ConnectionError::Decode(_)
                 ),
                 "{error}"
             );
@@ -287,6 +293,7 @@ async fn bad_frames_are_errors_and_end_the_connection() {
 /// times its encoded size in memory.
 #[tokio::test(start_paused = true)]
 async fn messages_are_bounded_in_depth_and_count() {
+    // In MessagePack, 0x91 begins an array of one value, 0xdd begins a long array, and 0xc0 is `nil`.
     let mut deep = vec![0x91; MESSAGE_DEPTH_MAX + 1];
     deep.push(0xc0);
     let mut wide = [&[0xdd][..], &(MESSAGE_VALUES_MAX as u32).to_be_bytes()].concat();
@@ -335,6 +342,7 @@ async fn a_message_above_a_lowered_value_limit_is_refused() {
         let (one, mut peer) = duplex(FRAME_BYTES_MAX);
         let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));
         inbox.limit_values(3);
+        // The arrays `[1, 2]` and `[1, 2, 3]`. The array itself also counts as a value.
         for (message, fits) in [
             (&[0x92_u8, 1, 2][..], true),
             (&[0x93_u8, 1, 2, 3][..], false),

@@ -21,24 +21,25 @@ use crate::env::tcp;
 
 /// The maximum number of commands that can be starting in one pod at the same time.
 ///
-/// A start normally takes milliseconds. But a container can suspend the starting command, which blocks a thread for
-/// 20 s. The limit keeps 110 such pods from using up tokio's 512 blocking threads, which other work needs too.
-const POD_STARTS_MAX: usize = 3;
+/// A start normally takes milliseconds. But a container can suspend the starting command, which blocks a thread for 20
+/// s. With this limit, even a full node (110 pods) cannot use up tokio's 512 blocking threads, which other work needs
+/// too.
+const STARTS_PER_POD_MAX: usize = 3;
 
-/// The semaphores that limit starts of commands, by the pod's UID. An entry lives as long as a start holds or awaits a
-/// permit.
+/// Limits how many commands start at once, with one semaphore for each pod UID. An entry lives as long as a start holds
+/// or awaits a permit.
 #[derive(Default)]
-pub(super) struct Starts(RefCell<BTreeMap<String, Weak<Semaphore>>>);
+pub(super) struct ExecLimiter(RefCell<BTreeMap<String, Weak<Semaphore>>>);
 
-impl Starts {
+impl ExecLimiter {
     /// The semaphore of this container's pod. A container's id begins with the UID of its pod (see `labels.rs`).
     fn for_container(&self, container: &str) -> Arc<Semaphore> {
-        let pod = container.split('.').next().unwrap_or_default();
+        let pod_uid = container.split('.').next().unwrap_or_default();
         let mut pods = self.0.borrow_mut();
         pods.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let existing = pods.get(pod).and_then(Weak::upgrade);
-        let semaphore = existing.unwrap_or_else(|| Arc::new(Semaphore::new(POD_STARTS_MAX)));
-        pods.insert(pod.to_owned(), Arc::downgrade(&semaphore));
+        let existing = pods.get(pod_uid).and_then(Weak::upgrade);
+        let semaphore = existing.unwrap_or_else(|| Arc::new(Semaphore::new(STARTS_PER_POD_MAX)));
+        pods.insert(pod_uid.to_owned(), Arc::downgrade(&semaphore));
         semaphore
     }
 }
@@ -47,7 +48,7 @@ fn engine_error(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
 }
 
-/// Makes a pipe or a terminal non-blocking, so that it can be used without a thread.
+/// Makes a pipe or a terminal non-blocking, so that async code can use it.
 pub(in crate::env) fn non_blocking(file: OwnedFd) -> io::Result<OwnedFd> {
     fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::NONBLOCK)?;
     Ok(file)
@@ -62,18 +63,18 @@ impl NativeRuntime {
             terminal: spec.terminal,
         };
         let permit = self
-            .starts
+            .exec_limiter
             .for_container(id)
             .acquire_owned()
             .await
             .map_err(engine_error)?;
-        let (parts, id) = (Arc::clone(&self.parts), id.to_owned());
+        let (inner, id) = (Arc::clone(&self.inner), id.to_owned());
         let started = run_blocking(move || {
-            let state = parts.containers.state(&id).map_err(engine_error)?;
+            let state = inner.containers.state(&id).map_err(engine_error)?;
             if !matches!(state, Some(State::Running { .. })) {
                 return Err(ExecError::NotRunning(id));
             }
-            let started = parts.containers.exec(&id, &description);
+            let started = inner.containers.exec(&id, &description);
             // The blocking thread holds the permit, because the thread keeps running if the caller (a probe) times out.
             drop(permit);
             started.map_err(|error| match error {
@@ -81,7 +82,7 @@ impl NativeRuntime {
                 other => engine_error(other),
             })
         });
-        connect(started.await?, spec).map_err(engine_error)
+        connect_command(started.await?, spec).map_err(engine_error)
     }
 }
 
@@ -91,14 +92,14 @@ impl NativeRuntime {
         id: &str,
         spec: &AttachSpec,
     ) -> Result<Exec, ExecError> {
-        let (parts, id, spec) = (Arc::clone(&self.parts), id.to_owned(), *spec);
+        let (inner, id, spec) = (Arc::clone(&self.inner), id.to_owned(), *spec);
         let attached = run_blocking(move || {
-            let state = parts.containers.state(&id).map_err(engine_error)?;
+            let state = inner.containers.state(&id).map_err(engine_error)?;
             if !matches!(state, Some(State::Running { .. })) {
                 return Err(ExecError::NotRunning(id));
             }
             let closes_stdin = spec.stdin && spec.stdin_once;
-            parts
+            inner
                 .containers
                 .attach(&id, closes_stdin)
                 .map_err(engine_error)
@@ -111,15 +112,15 @@ impl NativeRuntime {
             .transpose()
             .map_err(engine_error)?;
         let command_io = CommandIo {
-            stdin: stdin.map(writer).transpose().map_err(engine_error)?,
+            stdin: stdin.map(async_writer).transpose().map_err(engine_error)?,
             stdout: attached
                 .stdout
-                .map(reader)
+                .map(async_reader)
                 .transpose()
                 .map_err(engine_error)?,
             stderr: attached
                 .stderr
-                .map(reader)
+                .map(async_reader)
                 .transpose()
                 .map_err(engine_error)?,
             resize: terminal.map(resizer),
@@ -128,14 +129,14 @@ impl NativeRuntime {
     }
 
     pub(super) async fn dial(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
-        let (parts, id) = (Arc::clone(&self.parts), sandbox_id.to_owned());
-        let dialled = run_blocking(move || {
-            let sandbox = parts.containers.sandbox(&id).map_err(engine_error)?;
+        let (inner, id) = (Arc::clone(&self.inner), sandbox_id.to_owned());
+        let connection = run_blocking(move || {
+            let sandbox = inner.containers.sandbox(&id).map_err(engine_error)?;
             let sandbox = sandbox.ok_or(ExecError::NotRunning(id))?;
             let namespace = sandbox.network();
             dial(namespace.as_deref(), port)
         });
-        exec_from_socket(dialled.await?)
+        exec_from_socket(connection.await?)
     }
 }
 
@@ -149,8 +150,8 @@ pub(in crate::env) fn dial(
     port: u16,
 ) -> Result<std::net::TcpStream, ExecError> {
     let namespace = namespace.unwrap_or(Path::new("/proc/self/ns/net"));
-    let dialled = kagero_containers::connect(namespace, port);
-    dialled.map_err(|error| ExecError::Unreachable(format!("localhost:{port}: {error}")))
+    let connection = kagero_containers::connect(namespace, port);
+    connection.map_err(|error| ExecError::Unreachable(format!("localhost:{port}: {error}")))
 }
 
 #[expect(
@@ -163,14 +164,14 @@ pub(in crate::env) fn exec_from_socket(stream: std::net::TcpStream) -> Result<Ex
         .map_err(engine_error)
 }
 
-fn reader(file: OwnedFd) -> io::Result<Box<dyn AsyncRead + Unpin>> {
-    let reader = pipe::Receiver::from_owned_fd_unchecked(non_blocking(file)?)?;
-    Ok(Box::new(reader))
+fn async_reader(file: OwnedFd) -> io::Result<Box<dyn AsyncRead + Unpin>> {
+    let async_reader = pipe::Receiver::from_owned_fd_unchecked(non_blocking(file)?)?;
+    Ok(Box::new(async_reader))
 }
 
-fn writer(file: OwnedFd) -> io::Result<Box<dyn AsyncWrite + Unpin>> {
-    let writer = pipe::Sender::from_owned_fd_unchecked(non_blocking(file)?)?;
-    Ok(Box::new(writer))
+fn async_writer(file: OwnedFd) -> io::Result<Box<dyn AsyncWrite + Unpin>> {
+    let async_writer = pipe::Sender::from_owned_fd_unchecked(non_blocking(file)?)?;
+    Ok(Box::new(async_writer))
 }
 
 /// The environment variables for a terminal, as containerd sets them.
@@ -179,14 +180,15 @@ fn terminal_environment(has_terminal: bool) -> Vec<(String, String)> {
     term.into_iter().collect()
 }
 
-fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<Exec> {
+/// Connects a started command's input and output to a client.
+fn connect_command(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<Exec> {
     let terminal = command.stdout.as_ref().filter(|_| spec.terminal);
     let terminal = terminal.map(OwnedFd::try_clone).transpose()?;
     let stdin = command.stdin.take().filter(|_| spec.stdin);
     let command_io = CommandIo {
-        stdin: stdin.map(writer).transpose()?,
-        stdout: command.stdout.take().map(reader).transpose()?,
-        stderr: command.stderr.take().map(reader).transpose()?,
+        stdin: stdin.map(async_writer).transpose()?,
+        stdout: command.stdout.take().map(async_reader).transpose()?,
+        stderr: command.stderr.take().map(async_reader).transpose()?,
         resize: terminal.map(resizer),
     };
     // The exit file descriptor is not a pipe. `pipe::Receiver` is only used to wait until it becomes readable.
@@ -199,7 +201,7 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
     }))
 }
 
-/// Changes a terminal's size.
+/// Returns a function that changes the terminal's size.
 pub(in crate::env) fn resizer(terminal: OwnedFd) -> Box<dyn Fn(TerminalSize)> {
     // An error means that the command has ended.
     Box::new(move |size| drop(resize(&terminal, size.rows, size.columns)))
@@ -228,14 +230,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_starts_few_commands_at_once_and_delays_no_other_pod() {
-        let starts = Starts::default();
-        let take = |container: &str| starts.for_container(container).try_acquire_owned().ok();
-        let held: Vec<_> = (0..9).filter_map(|n| take(&format!("a.c{n}.0"))).collect();
-        assert_eq!(held.len(), POD_STARTS_MAX);
-        assert!(take("b.c0.0").is_some());
-        drop(held);
-        assert!(take("a.c0.0").is_some());
-        assert_eq!(starts.0.borrow().len(), 1, "idle pods should be removed");
+    fn concurrent_starts_are_limited_for_each_pod_separately() {
+        let exec_limiter = ExecLimiter::default();
+        let try_acquire = |container: &str| {
+            exec_limiter
+                .for_container(container)
+                .try_acquire_owned()
+                .ok()
+        };
+        let permits: Vec<_> = (0..9)
+            .filter_map(|n| try_acquire(&format!("a.c{n}.0")))
+            .collect();
+        assert_eq!(permits.len(), STARTS_PER_POD_MAX);
+        assert!(try_acquire("b.c0.0").is_some());
+        drop(permits);
+        assert!(try_acquire("a.c0.0").is_some());
+        assert_eq!(
+            exec_limiter.0.borrow().len(),
+            1,
+            "idle pods should be removed"
+        );
     }
 }

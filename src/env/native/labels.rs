@@ -17,7 +17,7 @@ pub(super) struct Identity {
     pub(super) attempt: u32,
     pub(super) grace_seconds: u64,
     pub(super) created_at: Timestamp,
-    /// None for a sandbox.
+    /// `None` for a sandbox.
     pub(super) container: Option<ContainerIdentity>,
 }
 
@@ -69,7 +69,7 @@ impl Identity {
         BTreeMap::from([(LABEL.to_owned(), text)])
     }
 
-    /// Reads labels; `None` if they are not from this program.
+    /// Reads the identity from labels; `None` if this program did not set them.
     pub(super) fn parse(labels: &BTreeMap<String, String>) -> Option<Self> {
         serde_json::from_str(labels.get(LABEL)?).ok()
     }

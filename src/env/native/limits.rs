@@ -9,32 +9,33 @@ use tracing::warn;
 
 use crate::env::machine::{memory_total_bytes, pids_max};
 
-/// The parent of the cgroups of all nodes on this machine. It is a sibling of systemd's `system.slice`, and a CPU weight
-/// counts only among siblings.
+/// The parent of the cgroups of all nodes on this machine. It is a sibling of systemd's `system.slice`, because the
+/// kernel compares CPU weights only among siblings.
 pub(super) const ROOT_CGROUP: &str = "/kagero";
-/// The CPU weight of all pods together: that of one requested CPU. With cgroup v2 it is 39, against 100 for
-/// `system.slice`; with v1 the two are equal. Pods still get all CPU time that the system leaves idle.
+/// The CPU weight of all pods together. It equals the weight of a container that requests one CPU. With cgroup v2 this
+/// weight becomes 39, while `system.slice` has 100. With cgroup v1 the two weights are equal. Pods still get all CPU
+/// time that the system leaves idle.
 const CPU_SHARES: u64 = 1_024;
 /// The memory that pods leave to the system, in bytes. It is twice the eviction threshold (`agent/supplies.rs`). A much
 /// larger reserve would keep the machine above that threshold, and pods would always be killed instead of evicted.
 const MEMORY_RESERVE_BYTES: u64 = 200 << 20;
-/// On small machines the reserve is the memory divided by this number, if that is less.
+/// The memory reserve is at most the machine's memory divided by this number. This matters only on small machines.
 const MEMORY_RESERVE_DIVISOR: u64 = 5;
-/// Pods leave the machine's processes and threads divided by this number to the system. That is the threshold of PID
-/// pressure.
+/// The number of process ids that are reserved for the system is the machine's total divided by this number. The node
+/// reports PID pressure at the same threshold.
 const PIDS_RESERVE_DIVISOR: u64 = 10;
-/// The smallest such reserve. A machine with 512 MB allows only about 3,500 threads.
+/// The smallest reserve of process ids. A machine with 512 MB allows only about 3,500 threads.
 const PIDS_RESERVE_MIN: u64 = 1_000;
 /// The most processes and threads that any container may have.
 const CONTAINER_PIDS_MAX: u64 = 32_768;
 
-/// Limits the pods of this machine, and those in one node's cgroup by its `--reserved-memory`. If the kernel refuses a
-/// limit, logs one warning; pods then run without that limit.
+/// Sets the limits for all pods of this machine. Also limits the memory of one node's pods, so that the node's
+/// `--reserved-memory` stays free. If the kernel refuses a limit, logs one warning; pods then run without that limit.
 pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
     let memory_bytes = memory_total_bytes().ok();
     let machine = machine_limits(memory_bytes, pids_max());
-    // Also written if nothing is reserved, to replace the limit of an earlier start. A node that reserves everything
-    // fails to start later; it must not kill its running pods before that.
+    // The limit is written even if nothing is reserved, to replace the limit of an earlier start. A limit of 0 would
+    // kill the running pods, so it is not written; a node that reserves all memory refuses to start anyway.
     let node = Resources {
         memory_bytes: memory_bytes
             .map(|total| total.saturating_sub(reserved_memory_bytes))
@@ -48,7 +49,8 @@ pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
     }
 }
 
-/// A quarter of the machine's process ids, at most [`CONTAINER_PIDS_MAX`]: a fork bomb must leave some for other pods.
+/// The limit of process ids for one container: a quarter of the machine's ids, and at most [`CONTAINER_PIDS_MAX`]. So a
+/// fork bomb cannot take the ids that other pods need.
 pub(super) fn container_pids_max() -> u64 {
     pids_max().map_or(CONTAINER_PIDS_MAX, |pid_max| {
         (pid_max / 4).min(CONTAINER_PIDS_MAX)

@@ -44,7 +44,7 @@ use crate::agent::bounds::MESSAGE_BYTES_MAX;
 use crate::agent::render::fingerprint;
 use crate::agent::{
     ContainerRecord, ContainerSpec, ContainerState, EXIT_CODE_UNKNOWN, Exit, Inventory, Limits,
-    PodFiles, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
+    PodDiskUse, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 
 pub(super) use exec::{dial, exec_from_socket, non_blocking, resizer};
@@ -54,33 +54,33 @@ pub use probe::probe;
 /// Docker's configuration, which may have credentials for registries.
 pub const DOCKER_CONFIG: &str = "/root/.docker/config.json";
 /// The subcommand that this program runs, as a child process, to create a container.
-pub const HELPER: &str = "container-helper";
-/// The most lines of a log that become a termination message (the kubelet's `MaxContainerTerminationMessageLogLines`).
+pub const HELPER_SUBCOMMAND: &str = "container-helper";
+/// The maximum number of log lines in a termination message (the kubelet's `MaxContainerTerminationMessageLogLines`).
 const MESSAGE_LINES_MAX: u64 = 80;
-/// How often unused images are removed if the disk is nearly full.
-const COLLECT_INTERVAL: Duration = Duration::from_secs(300);
+/// How often the disk is checked. If it is nearly full, unused images are removed.
+const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay before the keeper (the parent process of all containers) is restarted after it has exited.
 const KEEPER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs containers with Kagero's built-in runtime.
 pub struct NativeRuntime {
-    parts: Arc<Parts>,
+    inner: Arc<Inner>,
     credentials: Credentials,
     clock: Rc<dyn Clock>,
     changed: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
-    starts: exec::Starts,
+    exec_limiter: exec::ExecLimiter,
 }
 
 /// The state that is shared with blocking threads.
-struct Parts {
+struct Inner {
     /// An id that is different for each node of a machine, and the same after a restart.
-    node: String,
+    node_id: String,
     settings: Settings,
     containers: Containers,
     images: ImageStore,
     volumes: VolumeStore,
-    /// The most processes and threads of a container.
+    /// The maximum number of processes and threads in one container.
     pids_max: u64,
     /// The AppArmor profile of containers, if the host has one.
     app_armor: Option<String>,
@@ -110,40 +110,41 @@ impl NativeRuntime {
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
         let open = move || {
-            let parts = Parts::open(kagero, &options)?;
-            limits::apply(&parts.settings.cgroup, options.reserved_memory_bytes);
-            Ok::<_, io::Error>(parts)
+            let inner = Inner::open(kagero, &options)?;
+            limits::apply(&inner.settings.cgroup, options.reserved_memory_bytes);
+            Ok::<_, io::Error>(inner)
         };
-        let parts = Arc::new(run_blocking(open).await?);
-        let credentials = Credentials::of_docker(Path::new(DOCKER_CONFIG));
+        let inner = Arc::new(run_blocking(open).await?);
+        let credentials = Credentials::from_docker_config(Path::new(DOCKER_CONFIG));
         let changed = Rc::new(watch::Sender::new(0));
         let tasks = vec![
-            actix_rt::spawn(watch_exits(Arc::clone(&parts), Rc::clone(&changed))),
-            actix_rt::spawn(node_network::repair_loop(Arc::clone(&parts.network))),
-            actix_rt::spawn(collect_images(Arc::clone(&parts), Rc::clone(&clock))),
+            actix_rt::spawn(watch_exits(Arc::clone(&inner), Rc::clone(&changed))),
+            actix_rt::spawn(node_network::repair_loop(Arc::clone(&inner.network))),
+            actix_rt::spawn(image_gc_loop(Arc::clone(&inner), Rc::clone(&clock))),
         ];
         Ok(Self {
-            parts,
+            inner,
             credentials: credentials.map_err(io::Error::other)?,
             clock,
             changed,
             tasks,
-            starts: exec::Starts::default(),
+            exec_limiter: exec::ExecLimiter::default(),
         })
     }
 
     /// The images of this machine.
     pub fn images(&self) -> &ImageStore {
-        &self.parts.images
+        &self.inner.images
     }
 
-    async fn with<T: Send + 'static>(&self, work: impl FnOnce(&Parts) -> T + Send + 'static) -> T {
-        let parts = Arc::clone(&self.parts);
-        run_blocking(move || work(&parts)).await
+    /// Runs `work` on a blocking thread.
+    async fn with<T: Send + 'static>(&self, work: impl FnOnce(&Inner) -> T + Send + 'static) -> T {
+        let inner = Arc::clone(&self.inner);
+        run_blocking(move || work(&inner)).await
     }
 }
 
-impl Parts {
+impl Inner {
     /// `kagero` is the program that becomes the containers' helper processes.
     fn open(kagero: PathBuf, options: &RuntimeOptions) -> io::Result<Self> {
         if !rustix::process::geteuid().is_root() {
@@ -151,16 +152,16 @@ impl Parts {
                 "--runtime kagero needs root; other users can run pods with --runtime docker or --runtime process",
             ));
         }
-        let node = format!("{:016x}", fingerprint(&options.run_dir));
+        let node_id = format!("{:016x}", fingerprint(&options.run_dir));
         let settings = Settings {
             state: options.data_dir.join("c"),
-            helper: vec![kagero.into(), HELPER.into()],
-            cgroup: format!("{}/{node}", limits::ROOT_CGROUP),
+            helper: vec![kagero.into(), HELPER_SUBCOMMAND.into()],
+            cgroup: format!("{}/{node_id}", limits::ROOT_CGROUP),
             runtime: options.oci_runtime.clone(),
         };
         let containers = Containers::open(settings.clone()).map_err(io::Error::other)?;
         let sandboxes = containers.sandboxes().map_err(io::Error::other)?;
-        let users = sandboxes
+        let used_ranges = sandboxes
             .iter()
             .filter_map(|sandbox| sandbox.description.first_user);
         let image_options = kagero_images::Options {
@@ -168,26 +169,27 @@ impl Parts {
             ..kagero_images::Options::default()
         };
         let images = ImageStore::open(&options.image_dir, image_options);
-        let parts = Self {
+        let inner = Self {
             network: Arc::new(NodeNetwork::open(
                 &options.run_dir,
-                &node,
+                &node_id,
                 options.over_ipv6,
             )),
             containers,
             settings,
             images: images.map_err(io::Error::other)?,
-            volumes: VolumeStore::new(&options.run_dir, &options.data_dir).of_host(CLOSED_MODE),
+            volumes: VolumeStore::new(&options.run_dir, &options.data_dir)
+                .for_host_processes(CLOSED_MODE),
             pids_max: limits::container_pids_max(),
             app_armor: kagero_containers::load_app_armor().unwrap_or_else(|error| {
                 warn!(%error, "containers run without AppArmor");
                 None
             }),
-            users: UserRanges::new(options, users.collect()),
-            node,
+            users: UserRanges::new(options, used_ranges.collect()),
+            node_id,
         };
-        parts.release_leaked()?;
-        Ok(parts)
+        inner.release_leaked()?;
+        Ok(inner)
     }
 
     /// Frees the addresses and images that pods have leaked because of a reboot or an interrupted start.
@@ -200,28 +202,28 @@ impl Parts {
             }
         }
         let containers = self.containers.list().map_err(io::Error::other)?;
-        let mut users = self.images.users().map_err(io::Error::other)?;
-        users.retain(|user, _| user.starts_with(&self.node));
+        let mut holders = self.images.users().map_err(io::Error::other)?;
+        holders.retain(|holder, _| holder.starts_with(&self.node_id));
         for container in containers {
-            users.remove(&self.image_user(&container.id));
+            holders.remove(&self.image_holder(&container.id));
         }
-        for user in users.into_keys() {
-            self.images.release(&user).map_err(io::Error::other)?;
+        for holder in holders.into_keys() {
+            self.images.release(&holder).map_err(io::Error::other)?;
         }
         Ok(())
     }
 
     /// The name under which a container holds its images. It includes the node's id, because nodes share the image
     /// store.
-    fn image_user(&self, container: &str) -> String {
-        format!("{}.{container}", self.node)
+    fn image_holder(&self, container: &str) -> String {
+        format!("{}.{container}", self.node_id)
     }
 
     fn list(&self) -> io::Result<Inventory> {
         let addresses = self.network.pods()?;
         let sandboxes = self.containers.sandboxes().map_err(io::Error::other)?;
         let containers = self.containers.list().map_err(io::Error::other)?;
-        let record = |sandbox: &kagero_containers::Sandbox| {
+        let sandbox_record = |sandbox: &kagero_containers::Sandbox| {
             let identity = Identity::parse(&sandbox.description.labels)?;
             let ips = addresses.get(&sandbox.id).cloned().unwrap_or_default();
             Some(SandboxRecord {
@@ -237,15 +239,15 @@ impl Parts {
             })
         };
         Ok(Inventory {
-            sandboxes: sandboxes.iter().filter_map(record).collect(),
+            sandboxes: sandboxes.iter().filter_map(sandbox_record).collect(),
             containers: containers
                 .into_iter()
-                .filter_map(|info| self.record(info))
+                .filter_map(|info| self.to_record(info))
                 .collect(),
         })
     }
 
-    fn record(&self, info: ContainerInfo) -> Option<ContainerRecord> {
+    fn to_record(&self, info: ContainerInfo) -> Option<ContainerRecord> {
         let identity = Identity::parse(&info.labels)?;
         let details = identity.container?;
         let uid = &identity.pod.uid;
@@ -330,11 +332,11 @@ impl Parts {
 }
 
 /// Increments `changed` whenever a container ends. Restarts the keeper (the containers' parent process) if it ends.
-async fn watch_exits(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
+async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
     loop {
-        let thread_parts = Arc::clone(&parts);
+        let thread_inner = Arc::clone(&inner);
         let socket = run_blocking(move || {
-            let socket = thread_parts.containers.watch()?;
+            let socket = thread_inner.containers.watch()?;
             Ok::<_, kagero_containers::Error>(socket)
         });
         let result = match socket.await {
@@ -345,12 +347,12 @@ async fn watch_exits(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
             warn!(%error, "the containers' keeper does not answer; starting it again");
         }
         tokio::time::sleep(KEEPER_RETRY_DELAY).await;
-        let parts = Arc::clone(&parts);
+        let inner = Arc::clone(&inner);
         let reopened = run_blocking(move || {
-            if parts.network.is_removed() {
+            if inner.network.is_removed() {
                 return Ok(None); // the runtime was retired, which ended the keeper
             }
-            Containers::open(parts.settings.clone()).map(Some)
+            Containers::open(inner.settings.clone()).map(Some)
         });
         match reopened.await {
             Ok(Some(_)) => {}
@@ -382,13 +384,13 @@ async fn count_messages(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Re
     Ok(())
 }
 
-async fn collect_images(parts: Arc<Parts>, clock: Rc<dyn Clock>) {
+async fn image_gc_loop(inner: Arc<Inner>, clock: Rc<dyn Clock>) {
     loop {
-        tokio::time::sleep(COLLECT_INTERVAL).await;
-        let (parts, now) = (Arc::clone(&parts), clock.wall().into());
-        let collect = move || parts.images.collect(kagero_images::Limits::default(), now);
+        tokio::time::sleep(IMAGE_GC_INTERVAL).await;
+        let (inner, now) = (Arc::clone(&inner), clock.wall().into());
+        let collect = move || inner.images.collect(kagero_images::Limits::default(), now);
         match run_blocking(collect).await {
-            Ok(collected) if collected.is_stuck => warn!(
+            Ok(collected) if collected.is_still_full => warn!(
                 percent = collected.percent,
                 "the disk of the images is nearly full, and all images are in use: free some space"
             ),
@@ -428,17 +430,17 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn retire(&self) -> Result<(), RemoveError> {
-        self.parts.volumes.unmount_all().await?;
-        let retired = self.with(Parts::retire).await;
+        self.inner.volumes.unmount_all().await?;
+        let retired = self.with(Inner::retire).await;
         retired.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
-        node_network::use_pod_range(&self.parts.network, range, &self.changed).await
+        node_network::use_pod_range(&self.inner.network, range, &self.changed).await
     }
 
     fn gateway(&self) -> watch::Receiver<Option<Gateway>> {
-        self.parts.network.gateway()
+        self.inner.network.gateway()
     }
 
     fn changed(&self) -> watch::Receiver<u64> {
@@ -446,51 +448,51 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn list(&self) -> Result<Inventory, ListError> {
-        let listed = self.with(Parts::list).await;
+        let listed = self.with(Inner::list).await;
         listed.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 
     async fn write_volumes(&self, pod: &PodRef, volumes: &[Volume]) -> Result<(), VolumeError> {
-        self.parts.volumes.write(&pod.uid, volumes).await
+        self.inner.volumes.write(&pod.uid, volumes).await
     }
 
     async fn remove_pod(&self, uid: &str) -> Result<(), RemoveError> {
-        self.parts.volumes.remove(uid).await
+        self.inner.volumes.remove(uid).await
     }
 
     fn volume_store(&self) -> Option<&VolumeStore> {
-        Some(&self.parts.volumes)
+        Some(&self.inner.volumes)
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
         let (spec, now) = (spec.clone(), self.clock.wall());
-        self.with(move |parts| parts.start_sandbox(&spec, now))
+        self.with(move |inner| inner.start_sandbox(&spec, now))
             .await
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RemoveError> {
         let id = id.to_owned();
-        let removed = self.with(move |parts| parts.remove_sandbox(&id)).await;
+        let removed = self.with(move |inner| inner.remove_sandbox(&id)).await;
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
         let (spec, now) = (spec.clone(), self.clock.wall());
-        self.with(move |parts| parts.start_container(&spec, now))
+        self.with(move |inner| inner.start_container(&spec, now))
             .await
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
-        let engine = |error: kagero_containers::Error| StopError::Engine(error.to_string());
+        let to_stop_error = |error: kagero_containers::Error| StopError::Engine(error.to_string());
         if !grace.is_zero() {
             // Wait asynchronously, not on a thread: hundreds of containers may be in their grace period at once.
             let mut changed = self.changed();
             let exited = async {
                 loop {
                     let id = id.to_owned();
-                    let state = self.with(move |parts| parts.containers.state(&id)).await;
+                    let state = self.with(move |inner| inner.containers.state(&id)).await;
                     if !matches!(
-                        state.map_err(engine)?,
+                        state.map_err(to_stop_error)?,
                         Some(State::Created | State::Running { .. })
                     ) {
                         return Ok(());
@@ -502,30 +504,30 @@ impl ContainerRuntime for NativeRuntime {
             };
             let id_copy = id.to_owned();
             let result = self
-                .with(move |parts| parts.containers.send_stop_signal(&id_copy))
+                .with(move |inner| inner.containers.send_stop_signal(&id_copy))
                 .await;
-            result.map_err(engine)?;
+            result.map_err(to_stop_error)?;
             if let Ok(ended) = tokio::time::timeout(grace, exited).await {
                 return ended;
             }
         }
         let id = id.to_owned();
-        let stopped = self.with(move |parts| parts.containers.stop(&id, Duration::ZERO));
-        stopped.await.map(drop).map_err(engine)
+        let stopped = self.with(move |inner| inner.containers.stop(&id, Duration::ZERO));
+        stopped.await.map(drop).map_err(to_stop_error)
     }
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
         let id = id.to_owned();
-        let resized = self.with(move |parts| parts.resize_container(&id, limits));
+        let resized = self.with(move |inner| inner.resize_container(&id, limits));
         resized.await
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {
         let id = id.to_owned();
-        let removed = self.with(move |parts| {
-            parts.containers.remove(&id).map_err(io::Error::other)?;
-            let user = parts.image_user(&id);
-            parts.images.release(&user).map_err(io::Error::other)
+        let removed = self.with(move |inner| {
+            inner.containers.remove(&id).map_err(io::Error::other)?;
+            let holder = inner.image_holder(&id);
+            inner.images.release(&holder).map_err(io::Error::other)
         });
         let removed = removed.await;
         removed.map_err(|error: io::Error| RemoveError::Engine(error.to_string()))
@@ -533,14 +535,14 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
         let image = image.to_owned();
-        let found = self.with(move |parts| parts.images.find(&image)).await;
+        let found = self.with(move |inner| inner.images.find(&image)).await;
         let found = found.map_err(|error| ListError::Unavailable(error.to_string()))?;
         Ok(found.map(|image| image.id.to_string()))
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
         let progress = watch::Sender::new(Progress::default());
-        let images = &self.parts.images;
+        let images = &self.inner.images;
         let credentials = credentials_of(secrets)?.and(self.credentials.clone());
         let pulled = images.pull(image, &credentials, &progress).await;
         let pulled = pulled.map_err(pull_error)?;
@@ -549,9 +551,9 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
         let (id_copy, query) = (id.to_owned(), query.clone());
-        let reader = self.with(move |parts| parts.open_log(&id_copy, &query));
+        let reader = self.with(move |inner| inner.open_log(&id_copy, &query));
         let reader = reader.await;
-        let exited = wait_for_exit(Arc::clone(&self.parts), id.to_owned(), self.changed());
+        let exited = wait_for_exit(Arc::clone(&self.inner), id.to_owned(), self.changed());
         Ok(log_files::stream(reader?, exited))
     }
 
@@ -567,10 +569,10 @@ impl ContainerRuntime for NativeRuntime {
         self.dial(sandbox_id, port).await
     }
 
-    async fn files(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
-        let (disk, mut files) = self.parts.volumes.measure(uids).await;
+    async fn disk_usage(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {
+        let (disk, mut files) = self.inner.volumes.measure(uids).await;
         let pod_uids = uids.to_vec();
-        let written = self.with(move |parts| parts.disk_usage(&pod_uids)).await;
+        let written = self.with(move |inner| inner.disk_usage(&pod_uids)).await;
         for (uid, containers) in written {
             files.entry(uid).or_default().containers = containers;
         }
@@ -578,17 +580,17 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        let usage = self.with(Parts::usage).await;
+        let usage = self.with(Inner::usage).await;
         usage.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 }
 
 /// Waits until a container does not run any more.
-async fn wait_for_exit(parts: Arc<Parts>, id: String, mut changed: watch::Receiver<u64>) {
+async fn wait_for_exit(inner: Arc<Inner>, id: String, mut changed: watch::Receiver<u64>) {
     loop {
         changed.mark_unchanged();
-        let (parts, id) = (Arc::clone(&parts), id.clone());
-        let state = run_blocking(move || parts.containers.state(&id)).await;
+        let (inner, id) = (Arc::clone(&inner), id.clone());
+        let state = run_blocking(move || inner.containers.state(&id)).await;
         let is_running = matches!(state, Ok(Some(State::Created | State::Running { .. })));
         if !is_running || changed.changed().await.is_err() {
             return;

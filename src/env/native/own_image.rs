@@ -25,14 +25,15 @@ pub async fn import_program(
     let entrypoint = entrypoint.to_vec();
     run_blocking(move || {
         let store = ImageStore::open(&directory, Options::default())?;
-        let content = program.content_hash(&entrypoint);
-        let content = content.map_err(|error| ImageError::Store(error.to_string()))?;
+        let content_hash = program.content_hash(&entrypoint);
+        let content_hash = content_hash.map_err(|error| ImageError::Store(error.to_string()))?;
         let old_image = store.find(&name)?;
-        let is_same = |image: &Image| image.config.labels.get(CONTENT_LABEL) == Some(&content);
-        if old_image.as_ref().is_some_and(is_same) {
+        let has_same_content =
+            |image: &Image| image.config.labels.get(CONTENT_LABEL) == Some(&content_hash);
+        if old_image.as_ref().is_some_and(has_same_content) {
             return Ok(());
         }
-        let config = json!({"Entrypoint": entrypoint, "Labels": {CONTENT_LABEL: content}});
+        let config = json!({"Entrypoint": entrypoint, "Labels": {CONTENT_LABEL: content_hash}});
         let archive = PieceReader {
             pieces: program.tar(),
             piece: Bytes::new(),
@@ -63,8 +64,8 @@ impl<P: Iterator<Item = io::Result<Bytes>>> Read for PieceReader<P> {
                 None => return Ok(0),
             }
         }
-        let read = self.piece.len().min(buffer.len());
-        self.piece.copy_to_slice(&mut buffer[..read]);
-        Ok(read)
+        let length = self.piece.len().min(buffer.len());
+        self.piece.copy_to_slice(&mut buffer[..length]);
+        Ok(length)
     }
 }

@@ -23,10 +23,11 @@ const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// Returns the pod directory that holds these files.
 ///
-/// The directory is on disk, because containers may write to the files and could otherwise fill the run directory (a
-/// tmpfs), which would stop the node. Pods that an earlier version started still have the files in the run directory.
+/// The directory is on disk, because containers may write to the files. In the run directory (a tmpfs), they could fill
+/// all the space and stop the node. Pods that an earlier version of Kagero started still have the files in the run
+/// directory.
 pub(in crate::env) fn locate(volumes: &VolumeStore, uid: &str) -> PathBuf {
-    let in_memory = volumes.pod_dir(uid);
+    let in_memory = volumes.memory_dir(uid);
     if exist_in(&in_memory) {
         in_memory
     } else {
@@ -35,20 +36,20 @@ pub(in crate::env) fn locate(volumes: &VolumeStore, uid: &str) -> PathBuf {
 }
 
 /// The subdirectory of `pod_dir` that holds the files.
-fn directory(pod_dir: &Path) -> PathBuf {
+fn etc_dir(pod_dir: &Path) -> PathBuf {
     pod_dir.join("etc")
 }
 
 /// Writes a pod's files. `addresses` are the pod's IP addresses, and are empty if the pod uses the host's network.
-/// `node` is the node's address, where the cluster's DNS server listens.
+/// `node_address` is the node's address, where the cluster's DNS server listens.
 pub(in crate::env) fn write(
     pod_dir: &Path,
     spec: &SandboxSpec,
     addresses: &[IpAddr],
-    node: Option<IpAddr>,
+    node_address: Option<IpAddr>,
 ) -> io::Result<()> {
-    let directory = directory(pod_dir);
-    make_dirs(&directory, CLOSED_MODE)?;
+    let etc_dir = etc_dir(pod_dir);
+    make_dirs(&etc_dir, CLOSED_MODE)?;
     let mut hosts = match addresses {
         [] => fs::read_to_string("/etc/hosts").unwrap_or_default(),
         _ => "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned(),
@@ -63,10 +64,13 @@ pub(in crate::env) fn write(
     let files = [
         (HOSTS, hosts),
         (HOSTNAME, format!("{hostname}\n")),
-        (RESOLV_CONF, spec.resolver.text(node, &host_resolv_conf())),
+        (
+            RESOLV_CONF,
+            spec.resolver.text(node_address, &host_resolv_conf()),
+        ),
     ];
     for (name, content) in files {
-        let path = directory.join(name);
+        let path = etc_dir.join(name);
         fs::write(&path, content)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(MODE))?;
     }
@@ -96,24 +100,24 @@ fn host_resolv_conf() -> String {
 
 /// Whether a pod's files were written.
 pub(in crate::env) fn exist_in(pod_dir: &Path) -> bool {
-    directory(pod_dir).join(HOSTS).exists()
+    etc_dir(pod_dir).join(HOSTS).exists()
 }
 
-/// The mounts of a pod's files. Omits each path for which `is_taken` is true, because the pod mounts a volume there.
+/// The mounts of a pod's files. Omits each path at which the pod mounts a volume.
 pub(in crate::env) fn mounts(
     pod_dir: &Path,
-    is_taken: impl Fn(&str) -> bool,
+    has_volume_at: impl Fn(&str) -> bool,
     read_only: bool,
 ) -> Vec<Mount> {
-    let directory = directory(pod_dir);
+    let etc_dir = etc_dir(pod_dir);
     let files = [HOSTS, HOSTNAME, RESOLV_CONF].into_iter();
     let mounts = files.map(|name| Mount {
         destination: format!("/etc/{name}"),
-        source: MountSource::Host(directory.join(name)),
+        source: MountSource::Host(etc_dir.join(name)),
         read_only,
     });
     mounts
-        .filter(|mount| !is_taken(&mount.destination))
+        .filter(|mount| !has_volume_at(&mount.destination))
         .collect()
 }
 
@@ -126,9 +130,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let volumes = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
         assert_eq!(locate(&volumes, "u"), volumes.disk_dir("u"));
-        let legacy_dir = directory(&volumes.pod_dir("u"));
+        let legacy_dir = etc_dir(&volumes.memory_dir("u"));
         fs::create_dir_all(&legacy_dir).unwrap();
         fs::write(legacy_dir.join(HOSTS), "").unwrap();
-        assert_eq!(locate(&volumes, "u"), volumes.pod_dir("u"));
+        assert_eq!(locate(&volumes, "u"), volumes.memory_dir("u"));
     }
 }

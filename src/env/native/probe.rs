@@ -5,7 +5,7 @@ use std::io;
 use kagero_containers::{ContainerDescription, ImageConfig, Output, StartError};
 use kagero_pod_network::OpenError;
 
-use super::Parts;
+use super::Inner;
 use crate::env::runtime::RuntimeOptions;
 use crate::env::volumes::run_blocking;
 
@@ -13,7 +13,7 @@ use crate::env::volumes::run_blocking;
 /// probe needs alternatives.
 const RANGES: [&str; 3] = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
 
-/// Uses the first range that does not overlap with the machine's own networks.
+/// Calls `use_range` with each of the [`RANGES`], until a range does not overlap with the machine's own networks.
 fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Result<()> {
     let overlaps = |error: &io::Error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -30,13 +30,13 @@ fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Resu
 }
 
 /// Checks that this machine can run containers, by starting a container whose program does not exist. The check passes
-/// if every step before the `exec` call succeeds. `run_dir` and `data_dir` must be empty directories, and are left
-/// empty.
+/// if every step before the `exec` call succeeds. The options' `run_dir` and `data_dir` must be empty directories, and
+/// are left empty.
 pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
     const ID: &str = "probe";
     run_blocking(move || {
-        let parts = Parts::open(std::env::current_exe()?, &options)?;
-        let network_result = use_free_range(|range| parts.network.use_range(range));
+        let inner = Inner::open(std::env::current_exe()?, &options)?;
+        let network_result = use_free_range(|range| inner.network.use_range(range));
         let layer = options.data_dir.join("empty");
         std::fs::create_dir_all(&layer)?;
         let description = ContainerDescription {
@@ -44,12 +44,13 @@ pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
             ..ContainerDescription::default()
         };
         let image = ImageConfig::default();
-        let started = parts
+        let started = inner
             .containers
             .start(ID, &image, &[layer], &description, Output::Log);
-        let retired = parts.retire();
+        let retired = inner.retire();
         network_result?;
         match started {
+            // This is the expected error: only the program was missing.
             Err(StartError::Command(_)) => retired,
             Err(error) => Err(io::Error::other(error)),
             Ok(_) => Err(io::Error::other("a container without a program started")),
@@ -62,7 +63,7 @@ pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn overlap(range: &str) -> io::Error {
+    fn overlap_error(range: &str) -> io::Error {
         io::Error::other(OpenError::Overlaps {
             range: range.parse().unwrap(),
             route: range.parse().unwrap(),
@@ -76,7 +77,7 @@ mod tests {
         use_free_range(|range| {
             tried.push(range.to_owned());
             if range == RANGES[0] {
-                Err(overlap(range))
+                Err(overlap_error(range))
             } else {
                 Ok(())
             }
@@ -94,7 +95,7 @@ mod tests {
         });
         assert_eq!(refused.unwrap_err().to_string(), "no nftables");
         assert_eq!(tried, 1, "only an overlap should lead to another attempt");
-        let refused = use_free_range(|range| Err(overlap(range))).unwrap_err();
+        let refused = use_free_range(|range| Err(overlap_error(range))).unwrap_err();
         assert!(refused.to_string().contains(RANGES[2]), "{refused}");
     }
 }

@@ -1,6 +1,6 @@
 //! Starts sandboxes and containers. Translates the agent's specs into the types of the crate `kagero-containers`.
 //!
-//! Everything here blocks on files and the kernel, for some milliseconds.
+//! The functions here block for some milliseconds, so they must run on a blocking thread.
 
 use std::io;
 use std::net::IpAddr;
@@ -13,8 +13,8 @@ use kagero_containers::{
 use kagero_images::Image;
 
 use super::labels::{Identity, container_id, sandbox_id};
-use super::{Parts, pod_files};
-use crate::agent::{self, ContainerSpec, Limits, POD_USERS, SandboxSpec, SharedLimits};
+use super::{Inner, pod_files};
+use crate::agent::{self, ContainerSpec, Limits, SandboxSpec, SharedLimits, USER_IDS_PER_POD};
 use crate::env::image_user;
 use crate::env::runtime::{
     ResizeError, SandboxError, StartError, StartedContainer, StartedSandbox,
@@ -24,7 +24,7 @@ fn sandbox_error(error: impl std::fmt::Display) -> SandboxError {
     SandboxError::Engine(error.to_string())
 }
 
-impl Parts {
+impl Inner {
     pub(super) fn start_sandbox(
         &self,
         spec: &SandboxSpec,
@@ -40,7 +40,7 @@ impl Parts {
                 .users
                 .allocate(spec.users)
                 .map_err(SandboxError::Engine)?,
-            users: POD_USERS,
+            users: USER_IDS_PER_POD,
             hostname,
             host_network: spec.host_network,
             host_ipc: spec.host_ipc,
@@ -50,13 +50,13 @@ impl Parts {
         };
         let created = self.containers.create_sandbox(&id, &description);
         if created.is_err() {
-            self.release_users(&description);
+            self.release_user_range(&description);
         }
         let sandbox = created.map_err(sandbox_error)?;
         let started = self.connect(&sandbox, spec).and_then(|ips| {
             let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
-            let node = self.network.address();
-            pod_files::write(&pod_dir, spec, &ips, node).map_err(sandbox_error)?;
+            let node_address = self.network.address();
+            pod_files::write(&pod_dir, spec, &ips, node_address).map_err(sandbox_error)?;
             Ok(ips)
         });
         match started {
@@ -83,12 +83,12 @@ impl Parts {
         let removed = self.containers.remove_sandbox(id);
         removed.map_err(io::Error::other)?;
         if let Some(sandbox) = sandbox {
-            self.release_users(&sandbox.description);
+            self.release_user_range(&sandbox.description);
         }
         Ok(())
     }
 
-    fn release_users(&self, description: &SandboxDescription) {
+    fn release_user_range(&self, description: &SandboxDescription) {
         if let Some(first) = description.first_user {
             self.users.release(first);
         }
@@ -104,7 +104,7 @@ impl Parts {
         let sandbox = self.containers.sandbox(&spec.sandbox_id);
         let sandbox = sandbox.map_err(|error| engine_error(&error))?;
         let sandbox = sandbox.ok_or_else(|| StartError::NoSandbox(spec.sandbox_id.clone()))?;
-        let image = self.images.acquire(&spec.image, &self.image_user(&id));
+        let image = self.images.acquire(&spec.image, &self.image_holder(&id));
         let image = image
             .map_err(|error| engine_error(&error))?
             .ok_or_else(|| StartError::NoImage(spec.image.clone()))?;
@@ -121,7 +121,7 @@ impl Parts {
         });
         if started.is_err() {
             // If the release fails, the images cannot be removed until the node restarts, which is harmless.
-            let _ = self.images.release(&self.image_user(&id));
+            let _ = self.images.release(&self.image_holder(&id));
         }
         let started_at = match started? {
             State::Running { started_at, .. } => started_at,
@@ -135,18 +135,18 @@ impl Parts {
         let usage = self.containers.usage(id).unwrap_or_default();
         ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
         let engine_error = |error: kagero_containers::Error| ResizeError::Engine(error.to_string());
-        let shared = limits.shared.as_ref().map(pod_resources);
+        let pod_limits = limits.shared.as_ref().map(pod_resources);
         let set_pod_limit = || {
-            let shared = shared.iter();
-            let mut limited = shared.map(|shared| self.containers.limit_group(id, shared));
-            limited.try_for_each(|limited| limited.map_err(engine_error))
+            let wanted = pod_limits.iter();
+            let mut results = wanted.map(|wanted| self.containers.limit_group(id, wanted));
+            results.try_for_each(|result| result.map_err(engine_error))
         };
-        if let Some(shared) = &shared {
+        if let Some(pod_limits) = &pod_limits {
             let usage = self.containers.group_usage(id).unwrap_or_default();
-            ResizeError::check_memory_limit(shared.memory_bytes, usage.memory_bytes)?;
+            ResizeError::check_memory_limit(pod_limits.memory_bytes, usage.memory_bytes)?;
         }
-        // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit is changed first when it
-        // grows, and last when it shrinks.
+        // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit must be changed first when
+        // it grows, and last when it shrinks. Try it first, and if that fails, try again at the end.
         let is_pod_limit_set = set_pod_limit().is_ok();
         let resources = Resources {
             cpu_shares: Some(limits.cpu_shares),
@@ -175,10 +175,12 @@ impl Parts {
         if spec.host_pid {
             namespaces.pid = NamespaceChoice::Host;
         }
-        if let Some(other) = &spec.beside {
-            let state = self.containers.state(other).map_err(io::Error::other)?;
+        if let Some(target_id) = &spec.beside {
+            let state = self.containers.state(target_id).map_err(io::Error::other)?;
             let Some(State::Running { pid, .. }) = state else {
-                return Err(io::Error::other(format!("container {other} does not run")));
+                return Err(io::Error::other(format!(
+                    "container {target_id} does not run"
+                )));
             };
             namespaces.pid = NamespaceChoice::Join(format!("/proc/{pid}/ns/pid").into());
         }
@@ -257,8 +259,11 @@ impl Parts {
         mount: &agent::Mount,
         name: &str,
     ) -> io::Result<Mount> {
-        let user = self.image_user(&container_id(spec));
-        let image = self.images.acquire(name, &user).map_err(io::Error::other)?;
+        let holder = self.image_holder(&container_id(spec));
+        let image = self
+            .images
+            .acquire(name, &holder)
+            .map_err(io::Error::other)?;
         let missing = || io::Error::other(format!("no such image: {name}"));
         Ok(Mount {
             destination: mount.target.clone(),
@@ -271,16 +276,18 @@ impl Parts {
     }
 
     fn mount(&self, uid: &str, mount: &agent::Mount) -> io::Result<Mount> {
-        // Creates what is missing, and refuses links that lead out of the volume.
+        // `resolve` creates missing directories, and refuses links that lead out of the volume.
         let resolved = self.volumes.resolve(uid, mount)?;
         let source = match &mount.source {
-            agent::MountSource::Volume(name) if !mount.sub_path.is_empty() => MountSource::Below {
-                // The sub-path is resolved again while the container starts, so another container cannot redirect it.
-                directory: self.volumes.path(uid, name),
-                path: mount.sub_path.clone().into(),
-            },
+            agent::MountSource::Volume(name) if !mount.sub_path.is_empty() => {
+                MountSource::SubPath {
+                    // The sub-path is resolved again while the container starts, so another container cannot redirect it.
+                    directory: self.volumes.path(uid, name),
+                    path: mount.sub_path.clone().into(),
+                }
+            }
             agent::MountSource::HostPath { path, .. } if !mount.sub_path.is_empty() => {
-                MountSource::Below {
+                MountSource::SubPath {
                     directory: path.into(),
                     path: mount.sub_path.clone().into(),
                 }

@@ -5,25 +5,22 @@ use std::io;
 
 use kagero_containers::State;
 
-use super::Parts;
+use super::Inner;
 use super::labels::Identity;
 use crate::agent::{PodUsage, Usage};
 use crate::env::trees;
 
-impl Parts {
+impl Inner {
     /// The bytes that each container has written, including its log, by pod UID and container name. Only the pods in
     /// `uids` are measured. Returns an empty map if the containers cannot be listed.
     pub(super) fn disk_usage(&self, uids: &[String]) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut pods: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        for listed in self.containers.list().unwrap_or_default() {
-            let Some(identity) = Identity::parse(&listed.labels) else {
+        for info in self.containers.list().unwrap_or_default() {
+            let Some(identity) = Identity::parse(&info.labels) else {
                 continue;
             };
             let name = identity.container.map(|container| container.name);
-            let paths = self
-                .containers
-                .written_paths(&listed.id)
-                .unwrap_or_default();
+            let paths = self.containers.written_paths(&info.id).unwrap_or_default();
             if let Some(name) = name.filter(|_| uids.contains(&identity.pod.uid)) {
                 let bytes: u64 = paths.iter().map(|path| trees::size(path)).sum();
                 *pods
@@ -38,11 +35,11 @@ impl Parts {
 
     pub(super) fn usage(&self) -> io::Result<Vec<PodUsage>> {
         let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
-        for listed in self.containers.list().map_err(io::Error::other)? {
-            let identity = Identity::parse(&listed.labels);
-            let used = self.containers.usage(&listed.id);
-            let (Some(identity), Some(used), State::Running { .. }) =
-                (identity, used, listed.state)
+        for info in self.containers.list().map_err(io::Error::other)? {
+            let identity = Identity::parse(&info.labels);
+            let measured = self.containers.usage(&info.id);
+            let (Some(identity), Some(measured), State::Running { .. }) =
+                (identity, measured, info.state)
             else {
                 continue;
             };
@@ -51,8 +48,8 @@ impl Parts {
                 .map(|container| container.name)
                 .unwrap_or_default();
             let usage = Usage {
-                cpu_nanos: used.cpu_nanos,
-                memory_bytes: used.memory_bytes,
+                cpu_nanos: measured.cpu_nanos,
+                memory_bytes: measured.memory_bytes,
             };
             let pod = pods.entry(identity.pod.uid).or_default();
             pod.insert(name, usage);

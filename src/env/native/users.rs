@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use crate::agent::render::fingerprint;
-use crate::agent::{POD_USERS, PodUsers};
+use crate::agent::{PodUsers, USER_IDS_PER_POD};
 use crate::env::machine::kernel_at_least;
 use crate::env::runtime::RuntimeOptions;
 
-/// The most pods with their own user ids on one node. This is more than the usual `--max-pods`.
+/// The maximum number of pods on one node that can have their own user ids. This is more than the usual `--max-pods`.
 const RANGES_MAX: u32 = 256;
 /// How many nodes of one machine can get separate user ids.
 const NODES_MAX: u32 = 250;
@@ -20,9 +20,11 @@ const KERNEL_MIN: (u32, u32) = (6, 3);
 /// Allocates ranges of user ids to a node's pods. A range is identified by its first user id.
 #[derive(Debug)]
 pub(super) struct UserRanges {
+    /// The first id of this node's first range.
     first: u32,
+    /// The first ids of the allocated ranges.
     used: Mutex<BTreeSet<u32>>,
-    /// Why this node cannot give pods users of their own.
+    /// Why this node cannot give pods their own user ids.
     unsupported_reason: Option<&'static str>,
 }
 
@@ -36,11 +38,11 @@ impl UserRanges {
                 "root in a pod is the host's root with fewer rights, as with Docker: {reason}"
             );
         }
-        let node = fingerprint(&options.run_dir);
-        let number = u32::try_from(node % u64::from(NODES_MAX)).unwrap_or_default();
+        let node_hash = fingerprint(&options.run_dir);
+        let node_index = u32::try_from(node_hash % u64::from(NODES_MAX)).unwrap_or_default();
         Self {
             // Lower ids belong to the host and to the ranges in `/etc/subuid`.
-            first: (1 + number) * RANGES_MAX * POD_USERS,
+            first: (1 + node_index) * RANGES_MAX * USER_IDS_PER_POD,
             used: Mutex::new(used),
             unsupported_reason,
         }
@@ -52,13 +54,13 @@ impl UserRanges {
     /// depend on the number of other pods.
     pub(super) fn allocate(&self, requested: PodUsers) -> Result<Option<u32>, String> {
         if let Some(reason) = self.unsupported_reason {
-            return requested.allow_host(reason).map(|()| None);
+            return requested.check_host_users_allowed(reason).map(|()| None);
         }
         if requested == PodUsers::Host {
             return Ok(None);
         }
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut first_ids = (0..RANGES_MAX).map(|number| self.first + number * POD_USERS);
+        let mut first_ids = (0..RANGES_MAX).map(|number| self.first + number * USER_IDS_PER_POD);
         let first_id = first_ids.find(|first| !used.contains(first)).ok_or_else(|| {
             format!(
                 "this node has {RANGES_MAX} pods with users of their own, and can have no more: lower --max-pods, or set \
@@ -76,7 +78,7 @@ impl UserRanges {
     }
 }
 
-/// Why pods cannot have user namespaces.
+/// Why pods cannot have user namespaces; `None` if they can. `proc` is the path of `/proc`.
 fn unsupported_reason(proc: &Path, has_other_runtime: bool) -> Option<&'static str> {
     let namespaces_max = std::fs::read_to_string(proc.join("sys/user/max_user_namespaces"));
     let (major, minor) = KERNEL_MIN;
@@ -110,26 +112,28 @@ mod tests {
     #[test]
     fn pods_get_distinct_ranges_until_no_range_is_free() {
         let ranges = UserRanges {
-            first: POD_USERS,
-            used: Mutex::new([POD_USERS].into()),
+            first: USER_IDS_PER_POD,
+            used: Mutex::new([USER_IDS_PER_POD].into()),
             unsupported_reason: None,
         };
-        let take = || ranges.allocate(PodUsers::OwnIfPossible);
-        let taken: BTreeSet<_> = (1..RANGES_MAX).map(|_| take().unwrap().unwrap()).collect();
+        let allocate = || ranges.allocate(PodUsers::OwnIfPossible);
+        let first_ids: BTreeSet<_> = (1..RANGES_MAX)
+            .map(|_| allocate().unwrap().unwrap())
+            .collect();
         assert_eq!(
-            taken.len(),
+            first_ids.len(),
             RANGES_MAX as usize - 1,
             "the ranges should be distinct"
         );
-        assert!(take().unwrap_err().contains("lower --max-pods"));
+        assert!(allocate().unwrap_err().contains("lower --max-pods"));
         assert_eq!(ranges.allocate(PodUsers::Host), Ok(None));
-        ranges.release(5 * POD_USERS);
-        assert_eq!(take(), Ok(Some(5 * POD_USERS)));
+        ranges.release(5 * USER_IDS_PER_POD);
+        assert_eq!(allocate(), Ok(Some(5 * USER_IDS_PER_POD)));
     }
 
     #[test]
     fn the_last_range_fits_into_32_bit_user_ids() {
-        let last = u64::from(NODES_MAX) * u64::from(RANGES_MAX) * u64::from(POD_USERS);
-        assert!(last + u64::from(RANGES_MAX * POD_USERS) < u64::from(u32::MAX));
+        let last = u64::from(NODES_MAX) * u64::from(RANGES_MAX) * u64::from(USER_IDS_PER_POD);
+        assert!(last + u64::from(RANGES_MAX * USER_IDS_PER_POD) < u64::from(u32::MAX));
     }
 }

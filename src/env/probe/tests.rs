@@ -1,4 +1,4 @@
-//! Probes of real servers on this machine.
+//! Tests the probes against real servers on this machine.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -11,7 +11,7 @@ fn prober() -> NetworkProber {
     NetworkProber::new(Rc::new(Tcp))
 }
 
-fn get(url: String) -> HttpCheck {
+fn http_check(url: String) -> HttpCheck {
     HttpCheck {
         url,
         headers: vec![("X-Which".to_owned(), "this".to_owned())],
@@ -44,11 +44,11 @@ async fn http_statuses_are_interpreted_as_in_the_kubelet() {
         let path = head.split(' ').nth(1).unwrap();
         assert!(head.contains("x-which: this\r\n") && head.contains("user-agent: kube-probe/1.33"));
         let (status, extra_headers) = match path {
-            "/well?a=b" => ("200 OK", ""),
-            "/ill" => ("503 Unavailable", ""),
-            "/moved" => ("302 Found", "location: /ill\r\n"),
-            "/gone" => ("302 Found", "location: http://example.com/\r\n"),
-            "/round" => ("302 Found", "location: /round\r\n"),
+            "/healthy?a=b" => ("200 OK", ""),
+            "/unhealthy" => ("503 Unavailable", ""),
+            "/moved" => ("302 Found", "location: /unhealthy\r\n"),
+            "/other-host" => ("302 Found", "location: http://example.com/\r\n"),
+            "/loop" => ("302 Found", "location: /loop\r\n"),
             other => panic!("{other}"),
         };
         format!("{}{extra_headers}\r\n", line(status))
@@ -57,21 +57,21 @@ async fn http_statuses_are_interpreted_as_in_the_kubelet() {
     let failed = |text: &str| Verdict::Failed(text.to_owned());
     let probe = async |path: &str| {
         prober()
-            .http(&get(format!("http://{address}{path}")), TIMEOUT)
+            .http(&http_check(format!("http://{address}{path}")), TIMEOUT)
             .await
     };
-    assert_eq!(probe("/well?a=b").await, Verdict::Succeeded);
+    assert_eq!(probe("/healthy?a=b").await, Verdict::Succeeded);
     let unhealthy = failed("HTTP probe failed with statuscode: 503");
-    assert_eq!(probe("/ill").await, unhealthy);
+    assert_eq!(probe("/unhealthy").await, unhealthy);
     assert_eq!(
         probe("/moved").await,
         unhealthy,
         "a redirect to the same host should be followed"
     );
     assert!(
-        matches!(probe("/gone").await, Verdict::Warned(text) if text.starts_with("Probe terminated redirects"))
+        matches!(probe("/other-host").await, Verdict::Warned(text) if text.starts_with("Probe terminated redirects"))
     );
-    assert!(matches!(probe("/round").await, Verdict::Failed(_)));
+    assert!(matches!(probe("/loop").await, Verdict::Failed(_)));
 }
 
 #[actix::test]
@@ -87,7 +87,7 @@ async fn a_closed_port_is_reported_with_the_kubelets_message() {
     );
     let url = format!("http://{address}/healthz");
     assert_eq!(
-        prober().http(&get(url.clone()), TIMEOUT).await,
+        prober().http(&http_check(url.clone()), TIMEOUT).await,
         Verdict::Failed(format!("Get {url:?}: {refused}"))
     );
     let grpc = prober().grpc(&address, "", TIMEOUT).await;
@@ -99,9 +99,9 @@ async fn a_probe_fails_if_the_server_does_not_answer_in_time() {
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::task::spawn_local(async move {
-        let mut held = Vec::new();
+        let mut open_connections = Vec::new();
         loop {
-            held.push(listener.accept().await.unwrap());
+            open_connections.push(listener.accept().await.unwrap());
         }
     });
     let short_timeout = Duration::from_millis(100);
@@ -110,7 +110,7 @@ async fn a_probe_fails_if_the_server_does_not_answer_in_time() {
         Verdict::Succeeded
     );
     let http = prober()
-        .http(&get(format!("http://{address}")), short_timeout)
+        .http(&http_check(format!("http://{address}")), short_timeout)
         .await;
     assert!(matches!(http, Verdict::Failed(text) if text.contains("deadline exceeded")));
     let grpc = prober().grpc(&address, "", short_timeout).await;
@@ -130,6 +130,7 @@ async fn grpc_server() -> String {
                 assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
                 tokio::task::spawn_local(async move {
                     let request_body = request.into_body().data().await.unwrap().unwrap();
+                    // After the frame's 5-byte header: the field's tag (0x0a), the name's length, and the name.
                     let state = match &request_body[5..] {
                         b"" | b"\x0a\x04well" => 1,
                         b"\x0a\x03ill" => 2,
@@ -145,6 +146,7 @@ async fn grpc_server() -> String {
                     let mut body = responder
                         .send_response(head.body(()).unwrap(), false)
                         .unwrap();
+                    // The frame's header with the length 2, then the field's tag (8) and the state.
                     let frame = Bytes::from(vec![0, 0, 0, 0, 2, 8, state]);
                     body.send_data(frame, false).unwrap();
                     let mut trailers = HeaderMap::new();

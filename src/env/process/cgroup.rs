@@ -1,4 +1,4 @@
-//! cgroup limits for plain processes, v1 and v2. Without write access to cgroups there are no limits.
+//! Limits plain processes with cgroups (version 1 or 2). Without write access to cgroups there are no limits.
 //!
 //! Only CPU and memory are limited.
 //!
@@ -31,12 +31,12 @@ pub(super) enum Cgroups {
     None,
 }
 
-/// Finds out which version can be used.
+/// Finds out which cgroup version can be used.
 pub(super) fn detect() -> Cgroups {
     let root = Path::new(ROOT);
     if root.join("cgroup.controllers").exists() {
         let parent = root.join(PARENT);
-        // Controllers must be enabled for children at each level. If that fails, the group's files are missing later.
+        // Controllers must be enabled for children at each level. If this write fails, the next one fails too.
         let _ = fs::write(root.join("cgroup.subtree_control"), "+cpu +memory");
         let is_enabled = fs::create_dir_all(&parent).is_ok()
             && fs::write(parent.join("cgroup.subtree_control"), "+cpu +memory").is_ok();
@@ -60,9 +60,9 @@ pub(super) fn detect() -> Cgroups {
 impl Cgroups {
     /// The directories of a container's cgroup.
     pub(super) fn dirs(self, id: &str) -> Vec<PathBuf> {
-        let group = |controller: &str| Path::new(ROOT).join(controller).join(PARENT).join(id);
+        let cgroup = |controller: &str| Path::new(ROOT).join(controller).join(PARENT).join(id);
         match self {
-            Self::V1 => ["cpu", "memory", "cpuacct"].map(group).to_vec(),
+            Self::V1 => ["cpu", "memory", "cpuacct"].map(cgroup).to_vec(),
             Self::V2 => vec![Path::new(ROOT).join(PARENT).join(id)],
             Self::None => Vec::new(),
         }
@@ -85,15 +85,15 @@ impl Cgroups {
                     fs::write(memory.join("memory.limit_in_bytes"), bytes.to_string())?;
                 }
             }
-            (Self::V2, [group]) => {
+            (Self::V2, [cgroup]) => {
                 // Maps v1's range 2–262144 to v2's 1–10000, as runc does.
                 let weight = 1 + (limits.cpu_shares.max(2) - 2) * 9_999 / 262_142;
-                fs::write(group.join("cpu.weight"), weight.to_string())?;
+                fs::write(cgroup.join("cpu.weight"), weight.to_string())?;
                 if let Some(quota) = limits.cpu_quota_us {
-                    fs::write(group.join("cpu.max"), format!("{quota} {CPU_PERIOD_US}"))?;
+                    fs::write(cgroup.join("cpu.max"), format!("{quota} {CPU_PERIOD_US}"))?;
                 }
                 if let Some(bytes) = limits.memory_bytes {
-                    fs::write(group.join("memory.max"), bytes.to_string())?;
+                    fs::write(cgroup.join("memory.max"), bytes.to_string())?;
                 }
             }
             _ => {}
@@ -117,8 +117,8 @@ impl Cgroups {
         loop {
             let all = procfs::process::all_processes().into_iter().flatten();
             let stats = all.filter_map(|process| process.ok()?.stat().ok());
-            let group = stats.filter(|stat| stat.pgrp == leader);
-            let new_pids: Vec<i32> = group
+            let members = stats.filter(|stat| stat.pgrp == leader);
+            let new_pids: Vec<i32> = members
                 .map(|stat| stat.pid)
                 .filter(|pid| seen.insert(*pid))
                 .collect();
@@ -137,20 +137,23 @@ impl Cgroups {
     pub(super) fn usage(self, id: &str) -> Option<Usage> {
         match (self, self.dirs(id).as_slice()) {
             (Self::V1, [_, memory, cpuacct]) => cgroup_usage::read_v1(cpuacct, memory),
-            (Self::V2, [group]) => cgroup_usage::read_v2(group),
+            (Self::V2, [cgroup]) => cgroup_usage::read_v2(cgroup),
             _ => None,
         }
     }
 
     /// Whether the kernel killed a process in the cgroup because of its memory limit.
-    pub(super) fn was_out_of_memory(self, id: &str) -> bool {
-        let (index, file) = match self {
+    pub(super) fn was_oom_killed(self, id: &str) -> bool {
+        // `memory_index` is the position of the memory controller's directory in `dirs`.
+        let (memory_index, file) = match self {
             Self::V1 => (1, "memory.oom_control"),
             Self::V2 => (0, "memory.events"),
             Self::None => return false,
         };
-        let text = fs::read_to_string(self.dirs(id)[index].join(file));
-        text.is_ok_and(|text| cgroup_usage::parse_field(&text, "oom_kill").is_some_and(|kills| kills > 0))
+        let text = fs::read_to_string(self.dirs(id)[memory_index].join(file));
+        text.is_ok_and(|text| {
+            cgroup_usage::parse_field(&text, "oom_kill").is_some_and(|kills| kills > 0)
+        })
     }
 
     /// Kills all processes in the cgroup, including those that have left their process group.

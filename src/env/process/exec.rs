@@ -1,8 +1,8 @@
 //! Runs `exec` commands for a container. A command gets the user, working directory, environment and cgroup of the
 //! container's main process.
 //!
-//! The environment is read from `/proc`, because the runtime does not save it. Some programs overwrite that memory to
-//! show a process title. `exec` commands then get only a part of the environment.
+//! The environment is read from `/proc`, because the runtime does not save it. Some programs overwrite their
+//! environment's memory, to change the title that `ps` shows. `exec` commands then get only a part of the environment.
 
 use std::io;
 use std::process::Stdio;
@@ -56,7 +56,7 @@ pub(super) fn start(
     // only sees EOF once all those copies are closed.
     drop(command);
     let process = child.id().and_then(|pid| i32::try_from(pid).ok());
-    let process = process.and_then(Process::of);
+    let process = process.and_then(Process::with_pid);
     let process = process.ok_or_else(|| engine_error("the process is not in /proc"))?;
     let mut command_io = CommandIo {
         stdin: child.stdin.take().map(|stdin| Box::new(stdin) as _),
@@ -64,7 +64,7 @@ pub(super) fn start(
         stderr: child.stderr.take().map(|stderr| Box::new(stderr) as _),
         resize: None,
     };
-    let running = Running {
+    let running = RunningCommand {
         process,
         child,
         has_ended: false,
@@ -76,12 +76,14 @@ pub(super) fn start(
         return Err(engine_error(error));
     }
     if let Some(terminal) = terminal {
-        let copy = || terminal.try_clone().map_err(engine_error);
+        let duplicate_fd = || terminal.try_clone().map_err(engine_error);
         if spec.stdin {
-            let stdin = pipe::Sender::from_owned_fd_unchecked(copy()?).map_err(engine_error)?;
+            let stdin =
+                pipe::Sender::from_owned_fd_unchecked(duplicate_fd()?).map_err(engine_error)?;
             command_io.stdin = Some(Box::new(stdin));
         }
-        let stdout = pipe::Receiver::from_owned_fd_unchecked(copy()?).map_err(engine_error)?;
+        let stdout =
+            pipe::Receiver::from_owned_fd_unchecked(duplicate_fd()?).map_err(engine_error)?;
         command_io.stdout = Some(Box::new(stdout));
         command_io.resize = Some(resizer(terminal));
     }
@@ -103,13 +105,13 @@ fn inherit_from(process: Process, command: &mut Command) -> io::Result<()> {
 }
 
 /// A running command. If this value is dropped before the command exits, the command's process group is killed.
-struct Running {
+struct RunningCommand {
     process: Process,
     child: Child,
     has_ended: bool,
 }
 
-impl Running {
+impl RunningCommand {
     async fn wait(mut self) -> Result<i32, ExecError> {
         let status = self.child.wait().await.map_err(engine_error)?;
         self.has_ended = true;
@@ -117,7 +119,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         if !self.has_ended {
             self.process.signal(Signal::KILL);

@@ -19,7 +19,7 @@ use tokio::io::AsyncReadExt;
 use super::cgroup::Cgroups;
 use super::proc::Process;
 use super::refusals::refuse_groups;
-use super::state::{ContainerDirectory, Location, SavedContainer, SavedExit, save};
+use super::state::{ContainerDirectory, MessageLocation, SavedContainer, SavedExit, save};
 use super::user::parse_user;
 use super::{ProcessRuntime, log};
 use crate::agent::{ContainerSpec, EXIT_CODE_UNKNOWN};
@@ -32,7 +32,7 @@ const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ProcessRuntime {
     /// Builds the command that runs a container's command line.
-    pub(super) fn command(
+    pub(super) fn build_command(
         &self,
         directory: &ContainerDirectory,
         spec: &ContainerSpec,
@@ -68,18 +68,18 @@ impl ProcessRuntime {
         spec: &ContainerSpec,
         command: &PlainCommand,
     ) -> io::Result<fs::File> {
-        let message = Location::of(&self.volumes, directory, spec);
+        let message = MessageLocation::of(&self.volumes, directory, spec);
         if let Some(location) = &message {
-            location.make(self.mode)?;
+            location.create_file(self.dirs_mode)?;
         }
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
             .mode(0o600)
-            .open(directory.log())?;
+            .open(directory.log_file())?;
         if let Some((uid, gid)) = command.user {
             // The container's user must own the default working directory and the log.
-            for path in [directory.root(), directory.log()] {
+            for path in [directory.root(), directory.log_file()] {
                 chown(path, Some(uid), gid)?;
             }
         }
@@ -93,12 +93,12 @@ impl ProcessRuntime {
             message,
             message_from_log: spec.message_from_log,
         };
-        save(&directory.state(), &saved)?;
+        save(&directory.state_file(), &saved)?;
         self.cgroups.create(&directory.id, &spec.limits)?;
         Ok(log)
     }
 
-    /// Lets the keeper start a prepared container.
+    /// Asks the keeper to start a prepared container. Returns the start time.
     pub(super) async fn start(
         &self,
         directory: &ContainerDirectory,
@@ -115,7 +115,8 @@ impl ProcessRuntime {
     /// Waits in the background for a process to exit, and saves the exit. Does nothing if a task already waits for it.
     pub(super) fn supervise(&self, directory: &ContainerDirectory, process: Process) {
         let shared = Rc::clone(&self.shared);
-        if directory.exit().exists() || !shared.supervised.borrow_mut().insert(directory.id.clone())
+        if directory.exit_file().exists()
+            || !shared.supervised.borrow_mut().insert(directory.id.clone())
         {
             return;
         }
@@ -135,7 +136,7 @@ impl ProcessRuntime {
             log::trim_after_exit(&directory).await;
             // If this fails, the next listing tries again.
             let saved = save(
-                &directory.exit(),
+                &directory.exit_file(),
                 &read_exit(&directory, cgroups, clock.wall()),
             );
             if saved.is_err() {
@@ -147,7 +148,11 @@ impl ProcessRuntime {
     }
 
     /// Waits until the exit of a process is saved.
-    pub(super) async fn await_exit(&self, directory: &ContainerDirectory, process: Process) {
+    pub(super) async fn wait_for_saved_exit(
+        &self,
+        directory: &ContainerDirectory,
+        process: Process,
+    ) {
         self.supervise(directory, process);
         let mut changed = self.shared.changed.subscribe();
         while self.shared.supervised.borrow().contains(&directory.id)
@@ -156,7 +161,7 @@ impl ProcessRuntime {
     }
 }
 
-/// Waits until a process is not the keeper's child any more.
+/// Waits until the keeper has collected the process's exit code. The keeper then closes the socket.
 async fn wait_until_reaped(keeper: PlainProcesses, keeper_file: PathBuf) -> io::Result<()> {
     let socket = UnixStream::from(run_blocking(move || keeper.wait(&keeper_file)).await?);
     socket.set_nonblocking(true)?;
@@ -173,7 +178,7 @@ fn read_exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -
             reason: Some("ContainerStatusUnknown".to_owned()),
         };
     };
-    let is_oom_killed = code != 0 && cgroups.was_out_of_memory(&directory.id);
+    let is_oom_killed = code != 0 && cgroups.was_oom_killed(&directory.id);
     SavedExit {
         code,
         finished_at,

@@ -1,4 +1,5 @@
-//! Links a pod's volumes into its containers' directories, because nothing can be mounted without a namespace.
+//! Links a pod's volumes into its containers' directories, because a process without its own mount namespace cannot
+//! have its own mounts.
 
 use std::io;
 use std::os::unix::fs::symlink;
@@ -17,7 +18,7 @@ impl ProcessRuntime {
         directory: &ContainerDirectory,
         spec: &ContainerSpec,
     ) -> io::Result<()> {
-        let (volumes, mode, root) = (self.volumes.clone(), self.mode, directory.root());
+        let (volumes, mode, root) = (self.volumes.clone(), self.dirs_mode, directory.root());
         let (uid, mounts) = (spec.pod.uid.clone(), spec.mounts.clone());
         let link = move || {
             make_dirs(&root, mode)?;

@@ -8,7 +8,7 @@
 //!   log is next trimmed. That memory counts towards the container's memory limit.
 #![expect(
     clippy::disallowed_methods,
-    reason = "no simulation has processes of the host; freeing and searching their logs is other threads' work"
+    reason = "no simulation has processes of the host; freeing and searching their logs runs on other threads"
 )]
 
 use std::fs;
@@ -30,7 +30,7 @@ use super::state::ContainerDirectory;
 const LOG_BYTES_KEPT: u64 = 4 << 20;
 /// How often the length of a running container's log is checked, with one `fstat`.
 const TRIM_INTERVAL: Duration = Duration::from_millis(100);
-/// Bytes read at once.
+/// The maximum number of bytes that are read at once.
 const PIECE_BYTES: usize = 64 << 10;
 /// How often a followed file is checked for new lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,20 +42,22 @@ pub(super) async fn trim_until<T>(
     directory: &ContainerDirectory,
     ended: impl Future<Output = T>,
 ) -> T {
-    let log = directory.log();
+    let log = directory.log_file();
     let trim = async {
-        let mut trimmed_length = 0;
+        let mut length_at_last_trim = 0;
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
-            // Trim only if the log has grown since the last trim. A missing log was removed with its container.
+            // A missing log was removed with its container.
             let Ok(current_length) = fs::metadata(&log).map(|meta| meta.len()) else {
                 continue;
             };
+            // Trimming does not change the length. So trim only if the log has grown enough since the last trim, or was
+            // emptied.
             if current_length > 2 * LOG_BYTES_KEPT
-                && (current_length > trimmed_length + LOG_BYTES_KEPT
-                    || current_length < trimmed_length)
+                && (current_length > length_at_last_trim + LOG_BYTES_KEPT
+                    || current_length < length_at_last_trim)
             {
-                trimmed_length = current_length;
+                length_at_last_trim = current_length;
                 trim_in_background(log.clone()).await;
             }
         }
@@ -70,7 +72,7 @@ pub(super) async fn trim_until<T>(
 
 /// Trims a log after its process has ended, because it may have grown much since the last check.
 pub(super) async fn trim_after_exit(directory: &ContainerDirectory) {
-    trim_in_background(directory.log()).await;
+    trim_in_background(directory.log_file()).await;
 }
 
 /// Trims a log on another thread, because freeing a gigabyte takes a while.
@@ -120,14 +122,15 @@ pub(super) fn open(
     query: LogQuery,
     is_running: impl Fn() -> bool + 'static,
 ) -> LogPieces {
-    let log = directory.log();
+    let log = directory.log_file();
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
     actix_rt::spawn(async move {
         let log_error = |error: io::Error| LogError::Engine(error.to_string());
         let (path, owned_query) = (log.clone(), query.clone());
         // Searching for lines may read the whole file.
-        let found = tokio::task::spawn_blocking(move || requested_range(&path, &owned_query)).await;
-        let range = match found.map_err(io::Error::other).and_then(|found| found) {
+        let result =
+            tokio::task::spawn_blocking(move || requested_range(&path, &owned_query)).await;
+        let range = match result.map_err(io::Error::other).and_then(|range| range) {
             Ok(range) => range,
             // If the receiver is gone, nobody needs the error.
             Err(error) => return drop(sender.send(Err(log_error(error))).await),
@@ -156,22 +159,22 @@ struct ByteRange {
 fn requested_range(path: &Path, query: &LogQuery) -> io::Result<ByteRange> {
     let mut file = fs::File::open(path)?;
     let end = file.metadata()?.len();
-    if query.since.is_some_and(|since| modified(&file) < since) {
+    if query.since.is_some_and(|since| modified_at(&file) < since) {
         return Ok(ByteRange { start: end, end });
     }
-    let mut first = first_data_offset(&mut file)?;
-    if first > 0 {
+    let mut first_offset = first_data_offset(&mut file)?;
+    if first_offset > 0 {
         // The log was trimmed in the middle of a line.
-        first = next_line_offset(&mut file, first, end)?;
+        first_offset = next_line_offset(&mut file, first_offset, end)?;
     }
     let start = match query.tail_lines {
-        None => first,
-        Some(lines) => tail_start(&mut file, first, end, lines)?,
+        None => first_offset,
+        Some(lines) => tail_start(&mut file, first_offset, end, lines)?,
     };
     Ok(ByteRange { start, end })
 }
 
-fn modified(file: &fs::File) -> Timestamp {
+fn modified_at(file: &fs::File) -> Timestamp {
     let time = file.metadata().and_then(|meta| meta.modified()).ok();
     time.and_then(|time| Timestamp::try_from(time).ok())
         .unwrap_or(Timestamp::MIN)
@@ -193,29 +196,29 @@ fn next_line_offset(file: &mut fs::File, from: u64, end: u64) -> io::Result<u64>
     Ok(end)
 }
 
-/// The position where the last `lines` lines between `first` and `end` begin, searched backwards.
-fn tail_start(file: &mut fs::File, first: u64, end: u64, lines: u64) -> io::Result<u64> {
+/// Searches backwards from `end` for the start of the last `lines` lines. The result is never before `first_offset`.
+fn tail_start(file: &mut fs::File, first_offset: u64, end: u64, lines: u64) -> io::Result<u64> {
     if lines == 0 {
         return Ok(end);
     }
-    let (mut at, mut breaks) = (end, 0);
-    while at > first {
-        let from = at.saturating_sub(PIECE_BYTES as u64).max(first);
+    let (mut at, mut line_breaks) = (end, 0);
+    while at > first_offset {
+        let from = at.saturating_sub(PIECE_BYTES as u64).max(first_offset);
         let piece = read_at(file, from, at)?;
         for (index, _) in piece.iter().enumerate().rev().filter(|(_, b)| **b == b'\n') {
-            let after = from + index as u64 + 1;
+            let line_start = from + index as u64 + 1;
             // The line break at the very end does not separate two lines.
-            if after == end {
+            if line_start == end {
                 continue;
             }
-            breaks += 1;
-            if breaks == lines {
-                return Ok(after);
+            line_breaks += 1;
+            if line_breaks == lines {
+                return Ok(line_start);
             }
         }
         at = from;
     }
-    Ok(first)
+    Ok(first_offset)
 }
 
 /// The next bytes between two positions, at most [`PIECE_BYTES`].
@@ -249,7 +252,7 @@ impl Reader {
         if !self.timestamps {
             return Ok(piece);
         }
-        let time = modified(&file);
+        let time = modified_at(&file);
         let mut stamped = Vec::with_capacity(piece.len());
         for line in piece.split_inclusive(|byte| *byte == b'\n') {
             if self.at_line_start {
@@ -304,12 +307,12 @@ mod tests {
             tail_lines,
             ..LogQuery::default()
         };
-        let part = requested_range(path, &query).unwrap();
+        let range = requested_range(path, &query).unwrap();
         let mut file = fs::File::open(path).unwrap();
         let mut text = Vec::new();
-        let mut at = part.start;
-        while at < part.end {
-            let piece = read_at(&mut file, at, part.end).unwrap();
+        let mut at = range.start;
+        while at < range.end {
+            let piece = read_at(&mut file, at, range.end).unwrap();
             at += piece.len() as u64;
             text.extend(piece);
         }

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::links::path_inside;
-use super::state::{ContainerDirectory, Location, SavedContainer};
+use super::state::{ContainerDirectory, MessageLocation, SavedContainer};
 use crate::agent::{ContainerSpec, Mount, MountSource};
 use crate::env::volumes::beneath::{make_file, open_file};
 use crate::env::volumes::message::{read_file_tail, read_tail};
@@ -15,10 +15,10 @@ use crate::env::volumes::{VolumeStore, make_dirs};
 
 /// The mode of the message file. All users may write to it, because the container may run as another user.
 const MODE: u32 = 0o666;
-/// The most bytes of a log that are used as a message (the kubelet's `MaxContainerTerminationMessageLogLength`).
+/// The maximum number of log bytes in a termination message (the kubelet's `MaxContainerTerminationMessageLogLength`).
 const LOG_BYTES_MAX: usize = 2_048;
 
-impl Location {
+impl MessageLocation {
     /// Locates the termination message file. Returns `None` if the container has no such file. Also returns `None` if
     /// the file is in a `hostPath` volume, because other processes could replace that volume's directories.
     pub(super) fn of(
@@ -53,7 +53,7 @@ impl Location {
     }
 
     /// Creates the empty message file, unless its path already exists.
-    pub(super) fn make(&self, dirs_mode: u32) -> io::Result<()> {
+    pub(super) fn create_file(&self, dirs_mode: u32) -> io::Result<()> {
         let file = path_inside(&self.root, &self.path.to_string_lossy())?;
         if self.in_volume {
             return make_file(&self.root, &self.path, MODE);
@@ -77,14 +77,14 @@ fn to_relative_path(path: &str) -> &Path {
 pub(super) fn read(directory: &ContainerDirectory, saved: &SavedContainer, code: i32) -> String {
     let location = saved.message.as_ref();
     // A file that was removed, is not readable, or was replaced by a link to a file of the host counts as empty.
-    let content = location.and_then(|at| open_file(&at.root, &at.path).ok());
+    let content = location.and_then(|file| open_file(&file.root, &file.path).ok());
     let content = content
         .and_then(|file| read_file_tail(file).ok())
         .unwrap_or_default();
     if !content.is_empty() || !saved.message_from_log || code == 0 {
         return content;
     }
-    let log = read_tail(&directory.log()).unwrap_or_default();
+    let log = read_tail(&directory.log_file()).unwrap_or_default();
     let mut start = log.len().saturating_sub(LOG_BYTES_MAX);
     while !log.is_char_boundary(start) {
         start += 1;

@@ -38,12 +38,13 @@ use self::cgroup::Cgroups;
 use self::proc::{Process, STOP_POLL_INTERVAL};
 use self::refusals::refuse_unsupported;
 use self::state::{
-    ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, Started, entries, load, save,
+    ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, StartedProcess, entries, load,
+    save,
 };
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::machine::os_image;
-use super::native::{HELPER, dial, exec_from_socket};
+use super::native::{HELPER_SUBCOMMAND, dial, exec_from_socket};
 use super::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
     ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
@@ -67,9 +68,9 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// starts or, after a restart of the agent, when a listing first finds it.
 pub struct ProcessRuntime {
     volumes: VolumeStore,
-    pods: PathBuf,
+    pods_dir: PathBuf,
     /// The permission bits of the parent directories of a container's directory.
-    mode: u32,
+    dirs_mode: u32,
     executable: PathBuf,
     keeper: PlainProcesses,
     cgroups: Cgroups,
@@ -79,9 +80,10 @@ pub struct ProcessRuntime {
     start_lock: tokio::sync::Mutex<()>,
 }
 
+/// The state that the runtime shares with its supervising tasks.
 #[derive(Debug)]
 struct Shared {
-    /// The ids of the containers for which a task is waiting until they exit.
+    /// The ids of the supervised containers. For each of them, a task waits for the exit and saves it.
     supervised: RefCell<BTreeSet<String>>,
     changed: watch::Sender<u64>,
 }
@@ -101,19 +103,19 @@ impl ProcessRuntime {
         data_dir: &Path,
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
-        let pods = run_dir.join("pods");
+        let pods_dir = run_dir.join("pods");
         // Only root can run processes as other users. Those users must be able to pass through the directories.
         let is_root = rustix::process::geteuid().is_root();
         let mode = if is_root { PASSABLE_MODE } else { CLOSED_MODE };
-        make_dirs(&pods, mode)?;
-        fs::set_permissions(&pods, fs::Permissions::from_mode(mode))?;
+        make_dirs(&pods_dir, mode)?;
+        fs::set_permissions(&pods_dir, fs::Permissions::from_mode(mode))?;
         Ok(Self {
-            volumes: VolumeStore::new(run_dir, data_dir).of_host(mode),
-            mode,
-            pods,
+            volumes: VolumeStore::new(run_dir, data_dir).for_host_processes(mode),
+            dirs_mode: mode,
+            pods_dir,
             keeper: PlainProcesses {
                 state: run_dir.join("keeper"),
-                helper: vec![kagero.clone().into(), HELPER.into()],
+                helper: vec![kagero.clone().into(), HELPER_SUBCOMMAND.into()],
             },
             executable: kagero,
             cgroups: cgroup::detect(),
@@ -127,7 +129,7 @@ impl ProcessRuntime {
     }
 
     fn directory(&self, id: &str) -> Option<ContainerDirectory> {
-        ContainerDirectory::parse(&self.pods, id)
+        ContainerDirectory::parse(&self.pods_dir, id)
     }
 
     /// The container's `command` followed by its `args`. Only [`WEB_IMAGE`] has a default command. For any other image
@@ -148,9 +150,11 @@ impl ProcessRuntime {
         Ok(line)
     }
 
-    fn container(&self, directory: &ContainerDirectory) -> Option<ContainerRecord> {
-        let saved: SavedContainer = load(&directory.state())?;
-        let Started {
+    /// The record of a container; `None` if it has not started. Begins to supervise the container if it has no saved
+    /// exit.
+    fn container_record(&self, directory: &ContainerDirectory) -> Option<ContainerRecord> {
+        let saved: SavedContainer = load(&directory.state_file())?;
+        let StartedProcess {
             process,
             started_at,
         } = directory.started()?;
@@ -163,7 +167,7 @@ impl ProcessRuntime {
                 message: message::read(directory, &saved, exit.code),
             })
         };
-        let state = if let Some(exit) = load(&directory.exit()) {
+        let state = if let Some(exit) = load(&directory.exit_file()) {
             exited(exit)
         } else {
             self.supervise(directory, process);
@@ -183,7 +187,7 @@ impl ProcessRuntime {
         })
     }
 
-    fn directories(&self, pod: &Path) -> Vec<ContainerDirectory> {
+    fn container_directories(&self, pod: &Path) -> Vec<ContainerDirectory> {
         let uid = file_name(pod);
         let dirs = entries(&pod.join("containers"));
         let directory = |dir: &PathBuf| self.directory(&format!("{uid}.{}", file_name(dir)));
@@ -194,7 +198,7 @@ impl ProcessRuntime {
 /// A container's process. Returns `None` once the exit is saved, because the pid may then belong to another process.
 fn process_without_saved_exit(directory: &ContainerDirectory) -> Option<Process> {
     let started = directory.started()?;
-    (!directory.exit().exists()).then_some(started.process)
+    (!directory.exit_file().exists()).then_some(started.process)
 }
 
 fn file_name(path: &Path) -> String {
@@ -227,7 +231,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
-        for pod in entries(&self.pods) {
+        for pod in entries(&self.pods_dir) {
             if let Some(saved) = load::<SavedSandbox>(&pod.join("sandbox.json")) {
                 inventory.sandboxes.push(SandboxRecord {
                     id: sandbox_id(&saved.pod, saved.attempt),
@@ -239,16 +243,18 @@ impl ContainerRuntime for ProcessRuntime {
                     grace_seconds: saved.grace_seconds,
                 });
             }
-            for directory in self.directories(&pod) {
+            for directory in self.container_directories(&pod) {
                 // A container that ended while no agent ran must not be reported as running.
                 let is_unsupervised = !self.shared.supervised.borrow().contains(&directory.id);
                 if is_unsupervised
                     && let Some(process) = process_without_saved_exit(&directory)
                     && !process.is_alive()
                 {
-                    self.await_exit(&directory, process).await;
+                    self.wait_for_saved_exit(&directory, process).await;
                 }
-                inventory.containers.extend(self.container(&directory));
+                inventory
+                    .containers
+                    .extend(self.container_record(&directory));
             }
         }
         Ok(inventory)
@@ -259,7 +265,7 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn remove_pod(&self, uid: &str) -> Result<(), RemoveError> {
-        for directory in self.directories(&self.pods.join(uid)) {
+        for directory in self.container_directories(&self.pods_dir.join(uid)) {
             self.remove_container(&directory.id).await?;
         }
         self.volumes.remove(uid).await
@@ -270,16 +276,18 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
-        let allowed = spec.users.allow_host("that needs --runtime kagero");
+        let allowed = spec
+            .users
+            .check_host_users_allowed("that needs --runtime kagero");
         allowed.map_err(SandboxError::Engine)?;
-        let dir = self.pods.join(&spec.pod.uid);
+        let dir = self.pods_dir.join(&spec.pod.uid);
         let saved = SavedSandbox {
             pod: spec.pod.clone(),
             attempt: spec.attempt,
             created_at: self.clock.wall(),
             grace_seconds: spec.grace_seconds,
         };
-        make_dirs(&dir, self.mode)
+        make_dirs(&dir, self.dirs_mode)
             .and_then(|()| save(&dir.join("sandbox.json"), &saved))
             .map_err(|error| SandboxError::Engine(error.to_string()))?;
         Ok(StartedSandbox {
@@ -292,7 +300,7 @@ impl ContainerRuntime for ProcessRuntime {
         let Some((uid, _)) = id.rsplit_once('.') else {
             return Ok(());
         };
-        let path = self.pods.join(uid).join("sandbox.json");
+        let path = self.pods_dir.join(uid).join("sandbox.json");
         let saved: Option<SavedSandbox> = load(&path);
         if saved.is_some_and(|saved| sandbox_id(&saved.pod, saved.attempt) == id) {
             fs::remove_file(path).map_err(|error| RemoveError::Engine(error.to_string()))?;
@@ -301,16 +309,16 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        let directory = ContainerDirectory::of(&self.pods, spec);
-        let command = self.command(&directory, spec)?;
+        let directory = ContainerDirectory::of(&self.pods_dir, spec);
+        let command = self.build_command(&directory, spec)?;
         refuse_unsupported(spec)?;
         let config_error = |error: io::Error| StartError::Config(error.to_string());
         directory.remove().await.map_err(config_error)?;
         self.link_volumes(&directory, spec)
             .await
             .map_err(config_error)?;
-        // Hundreds of containers may start at the same moment, and each start takes a millisecond of the node's only
-        // thread.
+        // Hundreds of containers may start at the same moment, and each start blocks the node's only thread for a
+        // millisecond. So take the lock and yield, to let other tasks run between two starts.
         let start_guard = self.start_lock.lock().await;
         tokio::task::yield_now().await;
         let log = self
@@ -340,7 +348,7 @@ impl ContainerRuntime for ProcessRuntime {
             && let Some(process) = process_without_saved_exit(&directory)
         {
             process.stop(grace).await;
-            self.await_exit(&directory, process).await;
+            self.wait_for_saved_exit(&directory, process).await;
         }
         Ok(())
     }
@@ -360,7 +368,7 @@ impl ContainerRuntime for ProcessRuntime {
         if let Some(process) = process_without_saved_exit(&directory) {
             let killed = tokio::time::timeout(KILL_TIMEOUT, process.stop(Duration::ZERO)).await;
             killed.map_err(|_| remove_error(&"the process survived SIGKILL"))?;
-            self.await_exit(&directory, process).await;
+            self.wait_for_saved_exit(&directory, process).await;
         }
         self.kill_and_remove_cgroup(id)
             .await
@@ -375,7 +383,7 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn pull_image(&self, image: &str, _: &[Vec<u8>]) -> Result<String, PullError> {
-        image::parse(image).map_err(|error| PullError::of_name(image, error))?;
+        image::parse(image).map_err(|error| PullError::invalid_name(image, error))?;
         Ok(image.to_owned())
     }
 
@@ -383,8 +391,8 @@ impl ContainerRuntime for ProcessRuntime {
         let missing = || LogError::NotFound(id.to_owned());
         let directory = self.directory(id).ok_or_else(missing)?;
         let started = directory.started().ok_or_else(missing)?;
-        let exit = directory.exit();
-        let is_alive = move || !exit.exists() && started.process.is_alive();
+        let exit_file = directory.exit_file();
+        let is_alive = move || !exit_file.exists() && started.process.is_alive();
         Ok(log::open(&directory, query.clone(), is_alive))
     }
 
@@ -402,16 +410,16 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn connect(&self, _: &str, port: u16) -> Result<Exec, ExecError> {
-        let dialled = run_blocking(move || dial(None, port)).await;
-        exec_from_socket(dialled?)
+        let connection = run_blocking(move || dial(None, port)).await;
+        exec_from_socket(connection?)
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
         let mut pod_usages = Vec::new();
-        for pod in entries(&self.pods) {
+        for pod in entries(&self.pods_dir) {
             let mut containers = BTreeMap::new();
-            for directory in self.directories(&pod) {
-                let Some(saved) = load::<SavedContainer>(&directory.state()) else {
+            for directory in self.container_directories(&pod) {
+                let Some(saved) = load::<SavedContainer>(&directory.state_file()) else {
                     continue;
                 };
                 let Some(process_usage) =
@@ -421,10 +429,10 @@ impl ContainerRuntime for ProcessRuntime {
                 };
                 // The cgroup does not count memory that the process allocated before it was moved there. So take the
                 // larger of the cgroup's usage and the process's usage.
-                let group = self.cgroups.usage(&directory.id).unwrap_or_default();
+                let cgroup_usage = self.cgroups.usage(&directory.id).unwrap_or_default();
                 let usage = Usage {
-                    cpu_nanos: group.cpu_nanos.max(process_usage.cpu_nanos),
-                    memory_bytes: group.memory_bytes.max(process_usage.memory_bytes),
+                    cpu_nanos: cgroup_usage.cpu_nanos.max(process_usage.cpu_nanos),
+                    memory_bytes: cgroup_usage.memory_bytes.max(process_usage.memory_bytes),
                 };
                 containers.insert(saved.name, usage);
             }
@@ -451,9 +459,9 @@ impl ProcessRuntime {
                 }
             }
         };
-        let survived = |_| io::Error::other("a process of the cgroup survived SIGKILL");
+        let timeout_error = |_| io::Error::other("a process of the cgroup survived SIGKILL");
         tokio::time::timeout(KILL_TIMEOUT, removed)
             .await
-            .map_err(survived)?
+            .map_err(timeout_error)?
     }
 }

@@ -22,9 +22,9 @@ pub(super) const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A process, identified by its pid and its start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Process {
-    /// Its pid, which is also the id of its process group.
+    /// The pid, which is also the id of its process group.
     pub(super) pid: i32,
-    /// When it started, in clock ticks since boot.
+    /// The start time, in clock ticks since boot.
     pub(super) start_ticks: u64,
 }
 
@@ -45,6 +45,7 @@ fn stat(pid: i32) -> Option<Stat> {
         is_zombie: fields
             .first()
             .is_some_and(|state| matches!(*state, "Z" | "X")),
+        // Indexes 11 to 14 are `utime`, `stime`, `cutime` and `cstime`. Index 19 is `starttime`.
         cpu_ticks: (11..=14).filter_map(number).sum(),
         start_ticks: number(19)?,
     })
@@ -67,7 +68,7 @@ fn resident_bytes(pid: i32) -> Option<u64> {
 
 impl Process {
     /// The process that has this pid now.
-    pub(super) fn of(pid: i32) -> Option<Self> {
+    pub(super) fn with_pid(pid: i32) -> Option<Self> {
         let start_ticks = stat(pid)?.start_ticks;
         Some(Self { pid, start_ticks })
     }
@@ -110,7 +111,8 @@ impl Process {
         }
     }
 
-    /// Sends SIGTERM, and after the grace period SIGKILL to what is left of the group.
+    /// Sends SIGTERM to the process group. Sends SIGKILL to the group once the process has exited or `grace` has
+    /// passed.
     pub(super) async fn stop(self, grace: Duration) {
         if !grace.is_zero() {
             self.signal(Signal::TERM);

@@ -33,10 +33,12 @@ pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError>
 /// Refuses supplementary groups. This runtime can give a process only its primary group, and a pod that relies on more
 /// groups must not start without them.
 pub(super) fn refuse_groups(groups: &[i64], primary_group: Option<u32>) -> Result<(), StartError> {
-    let other = groups
+    let supplementary_group = groups
         .iter()
         .find(|group| primary_group.map(i64::from) != Some(**group));
-    let Some(group) = other else { return Ok(()) };
+    let Some(group) = supplementary_group else {
+        return Ok(());
+    };
     Err(StartError::Config(format!(
         "the process runtime cannot add a user to group {group} (fsGroup, supplementalGroups); set it as runAsGroup"
     )))

@@ -36,9 +36,9 @@ pub(super) struct SavedContainer {
     pub(super) sandbox_id: String,
     pub(super) spec_hash: String,
     pub(super) image: String,
-    /// The path of its termination message file.
+    /// The location of the container's termination message file.
     #[serde(default)]
-    pub(super) message: Option<Location>,
+    pub(super) message: Option<MessageLocation>,
     /// Whether the end of the log becomes the message if the container fails and the message file is empty.
     #[serde(default)]
     pub(super) message_from_log: bool,
@@ -47,10 +47,10 @@ pub(super) struct SavedContainer {
 /// The location of the termination message file.
 ///
 /// When the file is opened, no symbolic link may lead out of `root`, because the container could have created that
-/// link. This runtime also mounts volumes as symbolic links. So for a file in a volume, `root` is the volume's own
-/// directory.
+/// link. But this runtime itself uses symbolic links to mount volumes. So for a file in a volume, `root` is the
+/// volume's own directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Location {
+pub(super) struct MessageLocation {
     /// A directory that the container cannot replace.
     pub(super) root: PathBuf,
     /// The path below `root`.
@@ -60,7 +60,7 @@ pub(super) struct Location {
 
 /// The process of a container.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct Started {
+pub(super) struct StartedProcess {
     pub(super) process: Process,
     pub(super) started_at: Timestamp,
 }
@@ -82,33 +82,33 @@ pub(super) struct ContainerDirectory {
 }
 
 impl ContainerDirectory {
-    pub(super) fn of(pods: &Path, spec: &ContainerSpec) -> Self {
-        Self::new(pods, &spec.pod.uid, &spec.name, spec.attempt)
+    pub(super) fn of(pods_dir: &Path, spec: &ContainerSpec) -> Self {
+        Self::new(pods_dir, &spec.pod.uid, &spec.name, spec.attempt)
     }
 
-    fn new(pods: &Path, uid: &str, name: &str, attempt: u32) -> Self {
-        let dir = pods.join(uid).join("containers");
+    fn new(pods_dir: &Path, uid: &str, name: &str, attempt: u32) -> Self {
+        let dir = pods_dir.join(uid).join("containers");
         Self {
             id: format!("{uid}.{name}.{attempt}"),
             dir: dir.join(format!("{name}.{attempt}")),
         }
     }
 
-    /// The directory of a container's id; `None` if the id does not have this runtime's form.
-    pub(super) fn parse(pods: &Path, id: &str) -> Option<Self> {
+    /// The directory of the container with this id; `None` if the id does not have the form `<uid>.<name>.<attempt>`.
+    pub(super) fn parse(pods_dir: &Path, id: &str) -> Option<Self> {
         let mut parts = id.rsplitn(3, '.');
         let attempt = parts.next()?.parse().ok()?;
         let name = parts.next()?;
         let uid = parts.next()?;
         let is_valid_part = |part: &str| !part.is_empty() && !part.contains('/') && part != "..";
-        (is_valid_part(name) && is_valid_part(uid)).then(|| Self::new(pods, uid, name, attempt))
+        (is_valid_part(name) && is_valid_part(uid)).then(|| Self::new(pods_dir, uid, name, attempt))
     }
 
-    pub(super) fn state(&self) -> PathBuf {
+    pub(super) fn state_file(&self) -> PathBuf {
         self.dir.join("state.json")
     }
 
-    pub(super) fn exit(&self) -> PathBuf {
+    pub(super) fn exit_file(&self) -> PathBuf {
         self.dir.join("exit.json")
     }
 
@@ -118,21 +118,21 @@ impl ContainerDirectory {
     }
 
     /// The container's process and its start time; `None` until the command has been executed.
-    pub(super) fn started(&self) -> Option<Started> {
+    pub(super) fn started(&self) -> Option<StartedProcess> {
         let Some((pid, start_ticks, started_at)) =
             PlainProcesses::start_record(&self.keeper_file())
         else {
             // Older versions had no keeper, and saved the process in the state file.
-            return load(&self.state());
+            return load(&self.state_file());
         };
         let process = Process { pid, start_ticks };
-        Some(Started {
+        Some(StartedProcess {
             process,
             started_at,
         })
     }
 
-    pub(super) fn log(&self) -> PathBuf {
+    pub(super) fn log_file(&self) -> PathBuf {
         self.dir.join("log")
     }
 
@@ -147,13 +147,13 @@ impl ContainerDirectory {
         let dir = self.dir.clone();
         let mut name = dir.clone().into_os_string();
         name.push(".removed");
-        let removed = PathBuf::from(name);
+        let renamed_dir = PathBuf::from(name);
         run_blocking(move || {
-            // Remove what an interrupted removal has left.
-            trees::remove(&removed)?;
-            match fs::rename(&dir, &removed) {
+            // An interrupted removal may have left a directory with this name.
+            trees::remove(&renamed_dir)?;
+            match fs::rename(&dir, &renamed_dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                renamed => renamed.and_then(|()| trees::remove(&removed)),
+                renamed => renamed.and_then(|()| trees::remove(&renamed_dir)),
             }
         })
         .await
@@ -189,9 +189,9 @@ mod tests {
 
     #[test]
     fn directory_being_removed_is_not_a_container() {
-        let pods = Path::new("/pods");
-        assert!(ContainerDirectory::parse(pods, "uid.c.0").is_some());
-        assert_eq!(ContainerDirectory::parse(pods, "uid.c.0.removed"), None);
+        let pods_dir = Path::new("/pods");
+        assert!(ContainerDirectory::parse(pods_dir, "uid.c.0").is_some());
+        assert_eq!(ContainerDirectory::parse(pods_dir, "uid.c.0.removed"), None);
     }
 
     #[tokio::test]

@@ -11,22 +11,22 @@ async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
 }
 
 /// A listener on a free port, and its address as text.
-async fn listening(host: &str) -> (Box<dyn Listener>, String) {
+async fn listen_on_free_port(host: &str) -> (Box<dyn Listener>, String) {
     let listener = Tcp.listen(&format!("{host}:0")).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     (listener, format!("{host}:{port}"))
 }
 
 /// Both ends of a connection.
-async fn connected() -> (BoxStream, BoxStream) {
-    let (mut listener, address) = listening("127.0.0.1").await;
+async fn connected_pair() -> (BoxStream, BoxStream) {
+    let (mut listener, address) = listen_on_free_port("127.0.0.1").await;
     let one = Tcp.connect(&address).await.unwrap();
     let (other, _) = listener.accept().await.unwrap();
     (one, other)
 }
 
 #[tokio::test]
-async fn a_peer_that_loses_power_is_detected() {
+async fn keep_alive_is_set_to_detect_a_dead_peer_after_30_seconds() {
     let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let stream = TcpStream::connect(address).await.unwrap();
@@ -40,7 +40,7 @@ async fn a_peer_that_loses_power_is_detected() {
 #[tokio::test]
 async fn connections_work_with_ipv4_ipv6_and_host_names() {
     for host in ["127.0.0.1", "[::1]", "localhost"] {
-        let (mut listener, address) = listening(host).await;
+        let (mut listener, address) = listen_on_free_port(host).await;
         let mut one = Tcp.connect(&address).await.unwrap();
         let (mut other, from) = listener.accept().await.unwrap();
         assert!(from.address.ip().is_loopback());
@@ -53,7 +53,7 @@ async fn connections_work_with_ipv4_ipv6_and_host_names() {
 
 #[tokio::test]
 async fn a_restarted_node_listens_at_its_address_at_once() {
-    let (mut listener, address) = listening("127.0.0.1").await;
+    let (mut listener, address) = listen_on_free_port("127.0.0.1").await;
     let mut one = Tcp.connect(&address).await.unwrap();
     let (mut other, _) = listener.accept().await.unwrap();
     // The side that closes first keeps the port in TIME_WAIT.
@@ -72,9 +72,9 @@ async fn invalid_addresses_are_errors() {
 }
 
 #[tokio::test]
-async fn a_dialled_peer_answers_after_it_has_read_the_handshake() {
+async fn client_and_server_exchange_a_handshake_and_then_messages() {
     in_local_set(async {
-        let (mut listener, address) = listening("127.0.0.1").await;
+        let (mut listener, address) = listen_on_free_port("127.0.0.1").await;
         let server = tokio::task::spawn_local(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let name: String = read_hello(&mut stream).await.unwrap();
@@ -100,7 +100,7 @@ async fn a_dialled_peer_answers_after_it_has_read_the_handshake() {
 
 #[tokio::test]
 async fn a_refused_connection_reports_the_peer_as_gone() {
-    let (listener, address) = listening("127.0.0.1").await;
+    let (listener, address) = listen_on_free_port("127.0.0.1").await;
     drop(listener);
     let refused = Tcp.connect(&address).await.err().map(ConnectionError::from);
     let gone = ConnectionError::Gone(io::ErrorKind::ConnectionRefused);
@@ -110,7 +110,7 @@ async fn a_refused_connection_reports_the_peer_as_gone() {
 #[tokio::test]
 async fn a_killed_peer_is_reported_as_gone() {
     in_local_set(async {
-        let (one, mut other) = connected().await;
+        let (one, mut other) = connected_pair().await;
         let (outbox, mut inbox) = open::<String, String>(one);
         outbox.send(&"unread".into()).unwrap();
         other.read_u8().await.unwrap();
@@ -127,23 +127,23 @@ async fn a_killed_peer_is_reported_as_gone() {
 #[tokio::test]
 async fn an_orderly_close_under_load_is_not_reported_as_gone() {
     in_local_set(async {
-        let (one, other) = connected().await;
-        let (out_one, mut in_one) = open::<String, String>(one);
-        let (out_other, mut in_other) = open::<String, String>(other);
+        let (one, other) = connected_pair().await;
+        let (outbox_a, mut inbox_a) = open::<String, String>(one);
+        let (outbox_b, mut inbox_b) = open::<String, String>(other);
         let flooding = tokio::task::spawn_local(async move {
             let chunk = "x".repeat(100_000);
-            while out_one.send(&chunk) != Err(SendError::Closed) {
+            while outbox_a.send(&chunk) != Err(SendError::Closed) {
                 tokio::task::yield_now().await;
             }
         });
-        assert!(in_other.next().await.unwrap().is_ok());
+        assert!(inbox_b.next().await.unwrap().is_ok());
         let last_message = "x".repeat(1 << 20);
-        out_other.send(&last_message).unwrap();
-        drop((out_other, in_other));
-        // Read late, so that much is still unsent when the other side closes.
+        outbox_b.send(&last_message).unwrap();
+        drop((outbox_b, inbox_b));
+        // Read late, so that a lot of data is still unsent when the other side closes.
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(in_one.next().await, Some(Ok(last_message)));
-        assert_eq!(in_one.next().await, None);
+        assert_eq!(inbox_a.next().await, Some(Ok(last_message)));
+        assert_eq!(inbox_a.next().await, None);
         flooding.await.unwrap();
     })
     .await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::CipherSuite;
 use rustls::crypto::{CryptoProvider, ring};
 
-/// The provider of the crate `ring`, limited to its two fast key exchanges. Without this limit, newer versions of
+/// The provider of the crate `ring`, limited to its two fast key exchanges. Without this restriction, newer versions of
 /// rustls would prefer secp384r1, which takes 2 ms on each side.
 pub(in crate::env) fn provider() -> Arc<CryptoProvider> {
     // AES-128 comes first, as in Go and in browsers. It is faster than AES-256, and as strong as the key exchange.

@@ -1,4 +1,4 @@
-//! [`FirstByte`]: wraps a stream whose first byte was already read, and returns that byte again.
+//! [`FirstByte`]: wraps a stream whose first byte was already read, and gives that byte to the next reader.
 
 use std::io;
 use std::pin::Pin;
@@ -9,14 +9,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::env::network::BoxStream;
 
 pub(super) struct FirstByte {
-    first: Option<u8>,
+    first_byte: Option<u8>,
     stream: BoxStream,
 }
 
 impl FirstByte {
-    pub(super) fn new(first: u8, stream: BoxStream) -> Self {
+    pub(super) fn new(first_byte: u8, stream: BoxStream) -> Self {
         Self {
-            first: Some(first),
+            first_byte: Some(first_byte),
             stream,
         }
     }
@@ -29,9 +29,9 @@ impl AsyncRead for FirstByte {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if buf.remaining() > 0
-            && let Some(first) = self.first.take()
+            && let Some(first_byte) = self.first_byte.take()
         {
-            buf.put_slice(&[first]);
+            buf.put_slice(&[first_byte]);
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buf)

@@ -1,4 +1,4 @@
-//! [`Greeter`]: a listener that runs many TLS handshakes concurrently. It returns each connection when its handshake is
+//! [`HandshakeListener`]: a listener that runs many TLS handshakes concurrently. It returns each connection when its handshake is
 //! complete.
 
 use std::collections::VecDeque;
@@ -21,18 +21,18 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use super::first_byte::FirstByte;
 use super::recheck::Recheck;
 use crate::env::crowd::ConnectionLimiter;
-use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
+use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most concurrent handshakes. Further clients wait in the kernel's queue.
+/// The maximum number of concurrent handshakes. Further clients wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 256;
 /// The number of unfinished handshakes that each client address may always keep. If an address has more, its oldest
 /// handshakes may be aborted to make room for waiting clients. One would be too few: all clients behind a load balancer
 /// or a worker share one address, and a node opens three connections at once.
 const HANDSHAKES_KEPT_PER_ADDRESS: usize = 4;
-/// At most [`HANDSHAKES_MAX`] handshakes start within this period while all slots are in use. So in a burst of honest
-/// clients, later clients wait, and earlier handshakes have time to finish before they can be aborted.
+/// When [`HANDSHAKES_MAX`] handshakes are running, new ones are rate-limited to that many in this period. So in a burst
+/// of honest clients, later clients wait, and earlier handshakes have time to finish before they can be aborted.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The first byte of every TLS connection: the record type "handshake".
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
@@ -41,14 +41,14 @@ const REQUEST_READ_BYTES: usize = 4_096;
 
 /// The result of a handshake: the decrypted stream, the certificate if the client is a user, and the role if it is a
 /// node.
-type HandshakeResult = io::Result<(BoxStream, Option<Rc<Certificate>>, Speaker)>;
+type HandshakeResult = io::Result<(BoxStream, Option<Rc<Certificate>>, PeerRole)>;
 /// Runs the handshake with one client.
-pub(super) type Greeting = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, HandshakeResult>>;
+pub(super) type HandshakeFn = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, HandshakeResult>>;
 
 /// Wraps another listener and adds the handshakes.
-pub(super) struct Greeter {
+pub(super) struct HandshakeListener {
     listener: Box<dyn Listener>,
-    greeting: Greeting,
+    handshake_fn: HandshakeFn,
     handshakes: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, HandshakeResult)>>,
     /// Counts the unfinished handshakes of each address, and chooses which one to abort.
     limiter: ConnectionLimiter,
@@ -56,11 +56,11 @@ pub(super) struct Greeter {
     start_times: VecDeque<Instant>,
 }
 
-impl Greeter {
-    pub(super) fn new(listener: Box<dyn Listener>, greeting: Greeting) -> Self {
+impl HandshakeListener {
+    pub(super) fn new(listener: Box<dyn Listener>, handshake_fn: HandshakeFn) -> Self {
         Self {
             listener,
-            greeting,
+            handshake_fn,
             handshakes: FuturesUnordered::new(),
             limiter: ConnectionLimiter::new(HANDSHAKES_MAX),
             start_times: VecDeque::new(),
@@ -72,23 +72,23 @@ impl Greeter {
             self.start_times.pop_front();
         }
         self.start_times.push_back(Instant::now());
-        let greeted = timeout(HANDSHAKE_TIMEOUT, (self.greeting)(stream));
-        let greeted = self.limiter.admit(address.ip(), greeted);
+        let handshake = timeout(HANDSHAKE_TIMEOUT, (self.handshake_fn)(stream));
+        let handshake = self.limiter.admit(address.ip(), handshake);
         self.handshakes.push(Box::pin(async move {
-            let greeted: HandshakeResult = match greeted.await {
-                Some(Ok(greeted)) => greeted,
+            let result: HandshakeResult = match handshake.await {
+                Some(Ok(result)) => result,
                 Some(Err(_)) => Err(io::ErrorKind::TimedOut.into()),
                 None => Err(io::Error::other(
                     "the handshake was aborted to make room for another client",
                 )),
             };
-            (address, greeted)
+            (address, result)
         }));
     }
 }
 
 #[async_trait(?Send)]
-impl Listener for Greeter {
+impl Listener for HandshakeListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
@@ -97,30 +97,30 @@ impl Listener for Greeter {
         loop {
             let is_full = self.handshakes.len() >= HANDSHAKES_MAX;
             let oldest_start = self.start_times.front().copied().filter(|_| is_full);
-            let next = async {
+            let next_connection = async {
                 if let Some(oldest_start) = oldest_start {
                     sleep_until(oldest_start + HANDSHAKE_GRACE_PERIOD).await;
                 }
                 self.listener.accept().await
             };
-            let arrived = tokio::select! {
-                Some((address, greeted)) = self.handshakes.next(), if !self.handshakes.is_empty() => {
-                    match greeted {
-                        Ok((stream, certificate, speaker)) => return Ok((stream, Remote { address, certificate, speaker })),
+            let accepted = tokio::select! {
+                Some((address, result)) = self.handshakes.next(), if !self.handshakes.is_empty() => {
+                    match result {
+                        Ok((stream, certificate, peer_role)) => return Ok((stream, Remote { address, certificate, peer_role })),
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
                     }
                     continue;
                 }
-                arrived = next, if self.limiter.has_room(HANDSHAKES_KEPT_PER_ADDRESS) => arrived,
+                accepted = next_connection, if self.limiter.has_room(HANDSHAKES_KEPT_PER_ADDRESS) => accepted,
             };
-            let (stream, Remote { address, .. }) = arrived?;
+            let (stream, Remote { address, .. }) = accepted?;
             self.start_handshake(stream, address);
         }
     }
 }
 
 /// Runs the handshake with a client of the API.
-pub(super) async fn greet_client(
+pub(super) async fn handshake_with_client(
     mut stream: BoxStream,
     config: Arc<ServerConfig>,
     authorities: Rc<Authorities>,
@@ -142,7 +142,7 @@ pub(super) async fn greet_client(
         Some(presented) if presented.problem.is_none() => recheck.guard(TlsStream::Server(stream)),
         _ => Box::new(stream),
     };
-    Ok((stream, certificate, Speaker::Stranger))
+    Ok((stream, certificate, PeerRole::Stranger))
 }
 
 /// Answers a plain HTTP request with an error that tells the client to use TLS. The error is a Kubernetes `Status`, so
@@ -153,8 +153,8 @@ async fn refuse_plain_http(mut stream: BoxStream) -> io::Result<()> {
         r#""message":"this API speaks https, not http: use a kubeconfig that `kagero kubeconfig` made, or --secret FILE"}"#,
         "\n"
     );
-    let mut read = vec![0; REQUEST_READ_BYTES];
-    let bytes = stream.read(&mut read).await?;
+    let mut request = vec![0; REQUEST_READ_BYTES];
+    let bytes = stream.read(&mut request).await?;
     tracing::debug!(bytes, "told a client in plain HTTP to use TLS");
     let answer = format!(
         "HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{STATUS}",
@@ -173,11 +173,11 @@ mod tests {
     use super::*;
 
     /// A fake listener. It accepts one connection from each of these addresses, the last address first. A client with
-    /// port 1 sends one byte. All other clients stay silent.
-    struct Queue(Vec<SocketAddr>, Vec<BoxStream>);
+    /// port 1 sends one byte. All other clients stay silent. The second field keeps the clients' streams open.
+    struct FakeListener(Vec<SocketAddr>, Vec<BoxStream>);
 
     #[async_trait(?Send)]
-    impl Listener for Queue {
+    impl Listener for FakeListener {
         fn local_addr(&self) -> io::Result<SocketAddr> {
             Err(io::ErrorKind::Unsupported.into())
         }
@@ -198,7 +198,7 @@ mod tests {
 
     async fn read_a_byte(mut stream: BoxStream) -> HandshakeResult {
         stream.read_u8().await?;
-        Ok((stream, None, Speaker::Stranger))
+        Ok((stream, None, PeerRole::Stranger))
     }
 
     #[tokio::test(start_paused = true)]
@@ -207,25 +207,27 @@ mod tests {
         let honest = SocketAddr::from(([10, 0, 0, 1], 1));
         let silent =
             (0..2 * HANDSHAKES_MAX).map(|n| SocketAddr::from(([10, 0, 0, (n % 2) as u8], 2)));
-        let queue = Queue(std::iter::once(honest).chain(silent).collect(), Vec::new());
-        let greeting: Greeting = Rc::new(|stream| Box::pin(read_a_byte(stream)));
-        let mut greeter = Greeter::new(Box::new(queue), greeting);
-        let accepted = timeout(HANDSHAKE_TIMEOUT / 2, greeter.accept()).await;
+        let fake_listener =
+            FakeListener(std::iter::once(honest).chain(silent).collect(), Vec::new());
+        let handshake_fn: HandshakeFn = Rc::new(|stream| Box::pin(read_a_byte(stream)));
+        let mut listener = HandshakeListener::new(Box::new(fake_listener), handshake_fn);
+        let accepted = timeout(HANDSHAKE_TIMEOUT / 2, listener.accept()).await;
         assert_eq!(accepted.unwrap().unwrap().1.address, honest);
     }
 
     #[tokio::test(start_paused = true)]
     async fn honest_clients_of_one_address_are_all_served_when_they_come_at_once() {
         let clients = vec![SocketAddr::from(([10, 0, 0, 1], 1)); 3 * HANDSHAKES_MAX];
-        let greeting: Greeting = Rc::new(|stream| {
+        let handshake_fn: HandshakeFn = Rc::new(|stream| {
             Box::pin(async {
                 tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
                 read_a_byte(stream).await
             })
         });
-        let mut greeter = Greeter::new(Box::new(Queue(clients, Vec::new())), greeting);
+        let mut listener =
+            HandshakeListener::new(Box::new(FakeListener(clients, Vec::new())), handshake_fn);
         for _ in 0..3 * HANDSHAKES_MAX {
-            let accepted = timeout(HANDSHAKE_TIMEOUT, greeter.accept()).await;
+            let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
             assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));
         }
     }

@@ -1,5 +1,5 @@
 //! [`Keys`]: the certificates and keys of a node's connections. A member builds them from the cluster's secret. A
-//! worker (a node without the secret) builds them from its [`WorkerPass`].
+//! worker (a node without the secret) builds them from its [`WorkerCredentials`].
 
 use std::io;
 use std::rc::Rc;
@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use kagero_trust::{
-    Authorities, ClusterSecret, Leaf, Pair, Realm, SERVER_NAME, Uses, issuer_fingerprint,
+    Authorities, CertificateUsage, ChainAndKey, ClusterSecret, LeafSpec, Realm, SERVER_NAME,
+    issuer_fingerprint,
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
@@ -23,29 +24,29 @@ const API_VALIDITY: [Duration; 2] = [days(30), days(365)];
 
 /// A worker's credentials: its own certificate, and the authorities by which it recognises members.
 #[derive(Clone, PartialEq, Eq)]
-pub struct WorkerPass {
+pub struct WorkerCredentials {
     /// The worker's certificate and key; `None` until a member has issued the certificate.
-    pub own: Option<Pair>,
+    pub own: Option<ChainAndKey>,
     /// The certificates of the members' authorities, in DER.
     pub authorities: Vec<Vec<u8>>,
 }
 
 /// The TLS configuration for new connections.
 pub(super) struct Keys {
-    /// None on a worker.
+    /// The cluster's secret; `None` on a worker.
     pub(super) secret: Option<ClusterSecret>,
     /// The fingerprint of the newest secret.
     pub(super) fingerprint: String,
     /// The configuration for incoming connections from other nodes.
-    pub(super) listening: Arc<ServerConfig>,
+    pub(super) node_server: Arc<ServerConfig>,
     /// The configuration for outgoing connections to other nodes.
-    pub(super) dialling: Arc<ClientConfig>,
-    /// For clients of the API.
-    pub(super) api: Arc<ServerConfig>,
-    /// Verifies clients' certificates.
+    pub(super) node_client: Arc<ClientConfig>,
+    /// The configuration for connections from clients of the API.
+    pub(super) api_server: Arc<ServerConfig>,
+    /// Verifies the certificates of the API's clients.
     pub(super) authorities: Rc<Authorities>,
     /// Verifies other nodes' certificates.
-    pub(super) nodes: Arc<NodeVerifier>,
+    pub(super) node_verifier: Arc<NodeVerifier>,
 }
 
 impl Keys {
@@ -56,22 +57,22 @@ impl Keys {
         now: SystemTime,
         entropy: &Entropy,
     ) -> io::Result<Self> {
-        let members = Authorities::new(secret, Realm::Members);
-        let own = issue_member_certificate(&members, entropy)?;
-        let workers = Authorities::new(secret, Realm::Workers);
-        let nodes = NodeVerifier::new(
-            &roots(members.roots())?,
-            Some(&roots(workers.roots())?),
+        let member_authorities = Authorities::new(secret, Realm::Members);
+        let own_pair = issue_member_certificate(&member_authorities, entropy)?;
+        let worker_authorities = Authorities::new(secret, Realm::Workers);
+        let node_verifier = NodeVerifier::new(
+            &roots(member_authorities.roots())?,
+            Some(&roots(worker_authorities.roots())?),
             (
-                members.fingerprint().to_owned(),
+                member_authorities.fingerprint().to_owned(),
                 "give this node the file of --secret of a member",
             ),
         )?;
         let secret_and_fingerprint = (Some(secret.clone()), secret.fingerprint());
         Self::build(
             secret_and_fingerprint,
-            nodes,
-            (&own, Some(&own)),
+            node_verifier,
+            (&own_pair, Some(&own_pair)),
             names,
             now,
             entropy,
@@ -80,38 +81,41 @@ impl Keys {
 
     /// The keys of a worker.
     pub(super) fn of_worker(
-        pass: &WorkerPass,
+        credentials: &WorkerCredentials,
         now: SystemTime,
         entropy: &Entropy,
     ) -> io::Result<Self> {
-        let authorities = pass.authorities.iter().map(Vec::as_slice);
-        let authority = pass.authorities.first().map(Vec::as_slice);
+        let authorities = credentials.authorities.iter().map(Vec::as_slice);
+        let authority = credentials.authorities.first().map(Vec::as_slice);
         let fingerprint = authority.and_then(issuer_fingerprint).unwrap_or_default();
         let remedy = "this node's --token is for that: make a new one with `kagero token`";
         let secret_and_fingerprint = (None, fingerprint.clone());
-        let nodes = NodeVerifier::new(&roots(authorities)?, None, (fingerprint, remedy))?;
+        let node_verifier = NodeVerifier::new(&roots(authorities)?, None, (fingerprint, remedy))?;
         let throwaway_pair = issue_member_certificate(
             &Authorities::new(&throwaway_secret(entropy)?, Realm::Members),
             entropy,
         )?;
-        let own = (
-            pass.own.as_ref().unwrap_or(&throwaway_pair),
-            pass.own.as_ref(),
+        // Without its own certificate, a worker listens with the throwaway certificate, and connects with none.
+        let server_and_client_pair = (
+            credentials.own.as_ref().unwrap_or(&throwaway_pair),
+            credentials.own.as_ref(),
         );
         Self::build(
             secret_and_fingerprint,
-            nodes,
-            own,
+            node_verifier,
+            server_and_client_pair,
             &ServerNames::default(),
             now,
             entropy,
         )
     }
 
+    /// On connections between nodes, this node presents `server_pair` when it listens, and `client_pair` when it
+    /// connects. A pair is a certificate chain with its private key.
     fn build(
         (secret, fingerprint): (Option<ClusterSecret>, String),
-        nodes: Arc<NodeVerifier>,
-        (server_pair, client_pair): (&Pair, Option<&Pair>),
+        node_verifier: Arc<NodeVerifier>,
+        (server_pair, client_pair): (&ChainAndKey, Option<&ChainAndKey>),
         names: &ServerNames,
         now: SystemTime,
         entropy: &Entropy,
@@ -119,41 +123,42 @@ impl Keys {
         let provider = provider();
         // The validity period of members' certificates is not checked, because a node's clock may be wrong by years.
         let time_provider = Arc::new(FixedTime);
-        let listening = ServerConfig::builder_with_details(provider.clone(), time_provider.clone())
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(io::Error::other)?
-            .with_client_cert_verifier(nodes.clone())
-            .with_single_cert(chain(server_pair), key(server_pair))
-            .map_err(io::Error::other)?;
-        let dialling = ClientConfig::builder_with_details(provider.clone(), time_provider)
+        let node_server =
+            ServerConfig::builder_with_details(provider.clone(), time_provider.clone())
+                .with_protocol_versions(&[&version::TLS13])
+                .map_err(io::Error::other)?
+                .with_client_cert_verifier(node_verifier.clone())
+                .with_single_cert(chain(server_pair), key(server_pair))
+                .map_err(io::Error::other)?;
+        let node_client = ClientConfig::builder_with_details(provider.clone(), time_provider)
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous() // safe, because `NodeVerifier` calls the standard verifiers of rustls
-            .with_custom_certificate_verifier(nodes.clone());
-        let dialling = match client_pair {
-            Some(pair) => dialling.with_client_auth_cert(chain(pair), key(pair)),
-            None => Ok(dialling.with_no_client_auth()),
+            .with_custom_certificate_verifier(node_verifier.clone());
+        let node_client = match client_pair {
+            Some(pair) => node_client.with_client_auth_cert(chain(pair), key(pair)),
+            None => Ok(node_client.with_no_client_auth()),
         };
-        let api = match &secret {
+        let api_authorities = match &secret {
             Some(secret) => Authorities::new(secret, Realm::Api),
             None => Authorities::new(&throwaway_secret(entropy)?, Realm::Api),
         };
-        let api_pair = server_certificate(&api, names, now, entropy.bytes())?;
-        let mut serving = ServerConfig::builder_with_provider(provider.clone())
+        let api_pair = issue_api_certificate(&api_authorities, names, now, entropy.bytes())?;
+        let mut api_server = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_client_cert_verifier(Arc::new(AnyClientVerifier(provider)))
             .with_single_cert(chain(&api_pair), key(&api_pair))
             .map_err(io::Error::other)?;
-        serving.alpn_protocols = vec![b"http/1.1".to_vec()];
+        api_server.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             secret,
             fingerprint,
-            listening: Arc::new(listening),
-            dialling: Arc::new(dialling.map_err(io::Error::other)?),
-            api: Arc::new(serving),
-            authorities: Rc::new(api),
-            nodes,
+            node_server: Arc::new(node_server),
+            node_client: Arc::new(node_client.map_err(io::Error::other)?),
+            api_server: Arc::new(api_server),
+            authorities: Rc::new(api_authorities),
+            node_verifier,
         })
     }
 }
@@ -163,25 +168,28 @@ fn throwaway_secret(entropy: &Entropy) -> io::Result<ClusterSecret> {
     ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes())).map_err(io::Error::other)
 }
 
-fn issue_member_certificate(authorities: &Authorities, entropy: &Entropy) -> io::Result<Pair> {
-    let leaf = Leaf {
+fn issue_member_certificate(
+    authorities: &Authorities,
+    entropy: &Entropy,
+) -> io::Result<ChainAndKey> {
+    let leaf = LeafSpec {
         user: "member",
         groups: &[],
         names: &[NODE_SERVER_NAME.to_owned()],
         addresses: &[],
-        uses: Uses::Both,
+        uses: CertificateUsage::Both,
         valid: None,
     };
     let issued = authorities.issue(&leaf, entropy.bytes());
     issued.map_err(io::Error::other)
 }
 
-fn server_certificate(
+fn issue_api_certificate(
     authorities: &Authorities,
     extra: &ServerNames,
     now: SystemTime,
     entropy: [u8; 32],
-) -> io::Result<Pair> {
+) -> io::Result<ChainAndKey> {
     let default_names = [
         SERVER_NAME,
         "localhost",
@@ -195,12 +203,12 @@ fn server_certificate(
         .into_iter()
         .chain(extra.names.clone());
     let [before, after] = API_VALIDITY;
-    let leaf = Leaf {
+    let leaf = LeafSpec {
         user: SERVER_NAME,
         groups: &[],
         names: &names.collect::<Vec<_>>(),
         addresses: &extra.addresses,
-        uses: Uses::Server,
+        uses: CertificateUsage::Server,
         valid: Some((
             now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH),
             now + after,
@@ -218,7 +226,7 @@ fn roots<'a>(authorities: impl Iterator<Item = &'a [u8]>) -> io::Result<Arc<Root
     Ok(Arc::new(roots))
 }
 
-fn chain(pair: &Pair) -> Vec<CertificateDer<'static>> {
+fn chain(pair: &ChainAndKey) -> Vec<CertificateDer<'static>> {
     pair.chain
         .iter()
         .cloned()
@@ -226,6 +234,6 @@ fn chain(pair: &Pair) -> Vec<CertificateDer<'static>> {
         .collect()
 }
 
-fn key(pair: &Pair) -> rustls::pki_types::PrivateKeyDer<'static> {
+fn key(pair: &ChainAndKey) -> rustls::pki_types::PrivateKeyDer<'static> {
     PrivatePkcs8KeyDer::from(pair.key.clone()).into()
 }

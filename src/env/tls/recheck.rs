@@ -1,6 +1,6 @@
-//! [`Recheck`] verifies the certificate of an open connection again whenever this node gets new keys: when the secret
-//! changes, and once a day. Otherwise a stolen kubeconfig or secret would keep working as long as one connection stays
-//! open.
+//! [`Recheck`] verifies the certificate of an open connection again whenever this node gets new keys. That happens when
+//! the secret changes, and also once a day. Otherwise a stolen kubeconfig or secret would keep working as long as one
+//! connection stays open.
 //!
 //! After the secret has changed, honest nodes also lose their old connections, and reconnect. No API write is lost,
 //! because `actors/protocol/client.rs` has already moved its requests to new connections.
@@ -52,7 +52,7 @@ impl Recheck {
     /// Wraps the stream. Reads and writes then fail as soon as the current keys no longer accept the peer's
     /// certificate.
     pub(super) fn guard<S: Stream>(self, stream: TlsStream<S>) -> BoxStream {
-        Box::new(Guarded {
+        Box::new(RecheckedStream {
             stream,
             recheck: self,
         })
@@ -75,7 +75,7 @@ impl Recheck {
                 }
                 // Not `ConnectionAborted`, because that error kind would be read as "the peer's process has died".
                 PeerKind::Node => keys
-                    .nodes
+                    .node_verifier
                     .verify_chain(end_entity, intermediates)
                     .map_err(io::Error::other)?,
             }
@@ -85,12 +85,12 @@ impl Recheck {
     }
 }
 
-struct Guarded<S> {
+struct RecheckedStream<S> {
     stream: TlsStream<S>,
     recheck: Recheck,
 }
 
-impl<S: Stream> Guarded<S> {
+impl<S: Stream> RecheckedStream<S> {
     fn checked_stream(&mut self) -> io::Result<Pin<&mut TlsStream<S>>> {
         let chain = self.stream.get_ref().1.peer_certificates();
         self.recheck.check(chain)?;
@@ -98,7 +98,7 @@ impl<S: Stream> Guarded<S> {
     }
 }
 
-impl<S: Stream> AsyncRead for Guarded<S> {
+impl<S: Stream> AsyncRead for RecheckedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -108,7 +108,7 @@ impl<S: Stream> AsyncRead for Guarded<S> {
     }
 }
 
-impl<S: Stream> AsyncWrite for Guarded<S> {
+impl<S: Stream> AsyncWrite for RecheckedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

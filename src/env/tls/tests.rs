@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use kagero_trust::{
-    Allowed, Authorities, JoinRequest, JoinToken, JoinTokens, Leaf, Pair, Realm, SERVER_NAME, Uses,
-    WorkerKey, certificate_pem, key_pem,
+    Authorities, CertificateUsage, ChainAndKey, JoinRequest, JoinToken, JoinTokenIssuer, LeafSpec,
+    Realm, SERVER_NAME, TokenScope, WorkerKey, certificate_pem, key_pem,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
@@ -15,15 +15,16 @@ use crate::env::clock::SystemClock;
 use crate::env::network::Remote;
 use crate::env::tcp::Tcp;
 
+/// A cluster secret with one line for each of these names, the newest first.
 fn secret(lines: &[&str]) -> ClusterSecret {
-    let long = |line: &&str| format!("{line} 0123456789abcdefghijklmnopqrstuv");
-    ClusterSecret::parse(&lines.iter().map(long).collect::<Vec<_>>().join("\n")).unwrap()
+    let pad = |line: &&str| format!("{line} 0123456789abcdefghijklmnopqrstuv");
+    ClusterSecret::parse(&lines.iter().map(pad).collect::<Vec<_>>().join("\n")).unwrap()
 }
 
-fn member(lines: &[&str]) -> Secured {
+fn member(lines: &[&str]) -> TlsNetwork {
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     let names = ServerNames::default();
-    Secured::new(Rc::new(Tcp), &secret(lines), names, clock, entropy).unwrap()
+    TlsNetwork::new(Rc::new(Tcp), &secret(lines), names, clock, entropy).unwrap()
 }
 
 fn now() -> SystemTime {
@@ -63,10 +64,15 @@ async fn connect_members(from: &[&str], to: &[&str]) -> io::Result<Remote> {
 #[tokio::test]
 async fn a_secret_is_replaced_node_by_node_in_any_order() {
     let steps: [&[&str]; 3] = [&["old"], &["new", "old"], &["new"]];
-    for (index, from) in steps.iter().enumerate() {
-        for (other, to) in steps.iter().enumerate() {
+    // Two nodes can connect if they are at most one step apart.
+    for (from_step, from) in steps.iter().enumerate() {
+        for (to_step, to) in steps.iter().enumerate() {
             let result = connect_members(from, to).await;
-            assert_eq!(result.is_ok(), index.abs_diff(other) < 2, "{from:?} {to:?}");
+            assert_eq!(
+                result.is_ok(),
+                from_step.abs_diff(to_step) < 2,
+                "{from:?} {to:?}"
+            );
         }
     }
 }
@@ -83,27 +89,29 @@ async fn the_error_for_another_secret_names_both_fingerprints_and_the_remedy() {
 
 #[tokio::test]
 async fn a_new_secret_is_used_without_a_restart() {
-    let running = member(&["old"]);
-    assert!(running.refresh(&secret(&["new", "old"])).unwrap());
-    assert!(!running.refresh(&secret(&["new", "old"])).unwrap());
-    let listener = running.listen("127.0.0.1:0").await.unwrap();
+    let node = member(&["old"]);
+    assert!(node.refresh(&secret(&["new", "old"])).unwrap());
+    assert!(!node.refresh(&secret(&["new", "old"])).unwrap());
+    let listener = node.listen("127.0.0.1:0").await.unwrap();
     exchange_bytes(&member(&["new"]), listener).await.unwrap();
 }
 
 /// A user of the cluster whose secret is `one`. The user trusts the API of the cluster whose secret is `trusted`.
-fn user(trusted: &str, has_certificate: bool) -> User {
-    user_of(trusted, has_certificate, (Realm::Api, SERVER_NAME))
+fn user(trusted: &str, has_certificate: bool) -> TlsClient {
+    user_trusting(trusted, has_certificate, (Realm::Api, SERVER_NAME))
 }
 
-fn user_of(trusted: &str, has_certificate: bool, (realm, name): (Realm, &str)) -> User {
+/// Like [`user`], but the user expects a server with this `name`, whose certificate comes from the authority of
+/// `realm`.
+fn user_trusting(trusted: &str, has_certificate: bool, (realm, name): (Realm, &str)) -> TlsClient {
     let authorities = Authorities::new(&secret(&["one"]), Realm::Api);
     let groups = ["dev".to_owned()];
-    let leaf = Leaf {
+    let leaf = LeafSpec {
         user: "alice",
         groups: &groups,
         names: &[],
         addresses: &[],
-        uses: Uses::Client,
+        uses: CertificateUsage::Client,
         valid: None,
     };
     let pair = authorities.issue(&leaf, [3; 32]).unwrap();
@@ -111,28 +119,28 @@ fn user_of(trusted: &str, has_certificate: bool, (realm, name): (Realm, &str)) -
     let trusted = Authorities::new(&secret(&[trusted]), realm);
     let roots: String = trusted.roots().map(certificate_pem).collect();
     let credentials = has_certificate.then_some((chain.as_bytes(), key.as_bytes()));
-    User::new(Rc::new(Tcp), roots.as_bytes(), credentials, name).unwrap()
+    TlsClient::new(Rc::new(Tcp), roots.as_bytes(), credentials, name).unwrap()
 }
 
-async fn api(secret_name: &str) -> Box<dyn Listener> {
+async fn api_listener(secret_name: &str) -> Box<dyn Listener> {
     let member = member(&[secret_name]);
     let listener = member.listen_for_clients("127.0.0.1:0").await.unwrap();
-    member.greet_clients(listener)
+    member.with_client_handshake(listener)
 }
 
 #[tokio::test]
 async fn the_api_learns_a_certificates_user_and_validity() {
-    let remote = exchange_bytes(&user("one", true), api("one").await)
+    let remote = exchange_bytes(&user("one", true), api_listener("one").await)
         .await
         .unwrap();
     let certificate = remote.certificate.unwrap();
     assert_eq!((&*certificate.user, &certificate.problem), ("alice", &None));
     assert_eq!(certificate.groups, ["dev"]);
-    let remote = exchange_bytes(&user("one", false), api("one").await)
+    let remote = exchange_bytes(&user("one", false), api_listener("one").await)
         .await
         .unwrap();
     assert_eq!(remote.certificate, None);
-    let remote = exchange_bytes(&user("two", true), api("two").await)
+    let remote = exchange_bytes(&user("two", true), api_listener("two").await)
         .await
         .unwrap();
     let problem = remote.certificate.unwrap().problem.clone().unwrap();
@@ -142,7 +150,7 @@ async fn the_api_learns_a_certificates_user_and_validity() {
 #[tokio::test]
 async fn a_user_certificate_is_refused_on_a_connection_between_nodes() {
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-    let user = user_of("one", true, (Realm::Members, NODE_SERVER_NAME));
+    let user = user_trusting("one", true, (Realm::Members, NODE_SERVER_NAME));
     let refused = exchange_bytes(&user, listener)
         .await
         .unwrap_err()
@@ -151,10 +159,10 @@ async fn a_user_certificate_is_refused_on_a_connection_between_nodes() {
 }
 
 /// A worker of the cluster `one`. Its certificate was issued `seconds_ago` seconds ago.
-fn worker(seconds_ago: u64) -> Secured {
+fn worker(seconds_ago: u64) -> TlsNetwork {
     let secret = secret(&["one"]);
-    let (tokens, key) = (JoinTokens::new(&secret), WorkerKey::new([4; 32]));
-    let text = tokens.sign(&Allowed {
+    let (tokens, key) = (JoinTokenIssuer::new(&secret), WorkerKey::new([4; 32]));
+    let text = tokens.sign(&TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["spot-*".to_owned()],
         labels: BTreeMap::new(),
@@ -164,7 +172,7 @@ fn worker(seconds_ago: u64) -> Secured {
         node: "spot-1".to_owned(),
         labels: BTreeMap::new(),
     };
-    let allowed = tokens.read(&text).unwrap();
+    let allowed = tokens.verify(&text).unwrap();
     let issued_at = now() - Duration::from_secs(seconds_ago);
     let chain = tokens.certify(
         (&allowed, &request),
@@ -172,19 +180,19 @@ fn worker(seconds_ago: u64) -> Secured {
         issued_at,
         [5; 32],
     );
-    let own = Pair {
+    let own = ChainAndKey {
         chain: chain.unwrap(),
-        key: key.key,
+        key: key.private,
     };
     worker_with_token(&text, Some(own))
 }
 
-fn worker_with_token(token: &str, own: Option<Pair>) -> Secured {
+fn worker_with_token(token: &str, own: Option<ChainAndKey>) -> TlsNetwork {
     let authorities = vec![JoinToken::parse(token).unwrap().authority];
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
-    Secured::for_worker(
+    TlsNetwork::for_worker(
         Rc::new(Tcp),
-        &WorkerPass { own, authorities },
+        &WorkerCredentials { own, authorities },
         clock,
         entropy,
     )
@@ -193,29 +201,30 @@ fn worker_with_token(token: &str, own: Option<Pair>) -> Secured {
 
 #[tokio::test]
 async fn members_learn_the_peers_role_and_workers_accept_only_members() {
-    let role_seen_by_member = async |from: &Secured| {
+    let role_seen_by_member = async |from: &TlsNetwork| {
         let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-        exchange_bytes(from, listener).await.unwrap().speaker
+        exchange_bytes(from, listener).await.unwrap().peer_role
     };
     assert_eq!(
         role_seen_by_member(&member(&["one"])).await,
-        Speaker::Member
+        PeerRole::Member
     );
-    let Speaker::Worker(own) = role_seen_by_member(&worker(0)).await else {
+    let PeerRole::Worker(own) = role_seen_by_member(&worker(0)).await else {
         panic!("a worker with a valid certificate was not recognised");
     };
     assert_eq!((&*own.node, &*own.token), ("spot-1", "spot"));
     assert_eq!(
         role_seen_by_member(&worker(2 * 86_400)).await,
-        Speaker::Stranger,
+        PeerRole::Stranger,
         "a worker with an expired certificate should count as a stranger"
     );
-    let token = JoinTokens::new(&secret(&["one"])).sign(&Allowed::from(&*own));
+    let token = JoinTokenIssuer::new(&secret(&["one"])).sign(&TokenScope::from(&*own));
     assert_eq!(
         role_seen_by_member(&worker_with_token(&token, None)).await,
-        Speaker::Stranger
+        PeerRole::Stranger
     );
 
+    // `connect` accepts only members, so a member needs `connect_to_any` to reach a worker.
     let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
     exchange_bytes(&member(&["one"]), listener)
         .await
@@ -225,8 +234,8 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
     let address = listener.local_addr().unwrap().to_string();
     let leader = member(&["one"]);
     let (dialled, accepted) = tokio::join!(leader.connect_to_any(&address), listener.accept());
-    assert!(matches!(dialled.unwrap().1, Speaker::Worker(found) if found.node == own.node));
-    assert_eq!(accepted.unwrap().1.speaker, Speaker::Member);
+    assert!(matches!(dialled.unwrap().1, PeerRole::Worker(found) if found.node == own.node));
+    assert_eq!(accepted.unwrap().1.peer_role, PeerRole::Member);
     for other in [worker(0), worker_with_token(&token, None), member(&["two"])] {
         let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
         exchange_bytes(&other, listener)
@@ -234,14 +243,14 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
             .map(drop)
             .unwrap_err();
     }
-    let other = JoinTokens::new(&secret(&["two"])).sign(&Allowed {
+    let foreign_token = JoinTokenIssuer::new(&secret(&["two"])).sign(&TokenScope {
         token: "spot".to_owned(),
         nodes: Vec::new(),
         labels: BTreeMap::new(),
         ends: None,
     });
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-    let refused = exchange_bytes(&worker_with_token(&other, None), listener)
+    let refused = exchange_bytes(&worker_with_token(&foreign_token, None), listener)
         .await
         .unwrap_err()
         .to_string();
@@ -250,10 +259,10 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
 
 #[test]
 fn a_workers_certificate_is_not_valid_for_the_api() {
-    let chain = JoinTokens::new(&secret(&["one"]))
+    let chain = JoinTokenIssuer::new(&secret(&["one"]))
         .certify(
             (
-                &Allowed {
+                &TokenScope {
                     token: "t".to_owned(),
                     nodes: vec!["*".to_owned()],
                     labels: BTreeMap::new(),
@@ -276,7 +285,7 @@ fn a_workers_certificate_is_not_valid_for_the_api() {
 
 #[tokio::test]
 async fn plain_http_is_told_to_use_https_and_a_silent_client_blocks_nobody() {
-    let mut listener = api("one").await;
+    let mut listener = api_listener("one").await;
     let address = listener.local_addr().unwrap().to_string();
     let _silent = Tcp.connect(&address).await.unwrap();
     let mut plain = Tcp.connect(&address).await.unwrap();
@@ -306,7 +315,7 @@ async fn a_users_connection_closes_when_its_secret_is_removed() {
     for has_certificate in [true, false] {
         let (node, user) = (member(&["one"]), user("one", has_certificate));
         let listener = node.listen_for_clients("127.0.0.1:0").await.unwrap();
-        let mut listener = node.greet_clients(listener);
+        let mut listener = node.with_client_handshake(listener);
         let address = listener.local_addr().unwrap().to_string();
         let (client, server) = tokio::join!(user.connect(&address), listener.accept());
         let (mut client, mut server) = (client.unwrap(), server.unwrap().0);
@@ -321,9 +330,9 @@ async fn a_users_connection_closes_when_its_secret_is_removed() {
 #[tokio::test]
 async fn a_nodes_connection_closes_when_its_secret_is_removed() {
     for (secrets, stays_open) in [(&["one"][..], false), (&["two", "one"][..], true)] {
-        for is_dialled in [true, false] {
+        for node_listens in [true, false] {
             let (node, other) = (member(&["one"]), member(secrets));
-            let (from, to) = if is_dialled {
+            let (from, to) = if node_listens {
                 (&other, &node)
             } else {
                 (&node, &other)

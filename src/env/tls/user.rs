@@ -1,4 +1,4 @@
-//! [`User`]: a [`Network`] that connects with TLS as a client. It is used to call Kagero's API with a user's
+//! [`TlsClient`]: a [`Network`] that connects with TLS as a client. It is used to call Kagero's API with a user's
 //! credentials, and to call other servers.
 
 use std::io;
@@ -15,29 +15,29 @@ use super::provider;
 use super::verifiers::FixedTime;
 use crate::env::network::{BoxStream, Listener, Network};
 
-/// The authorities that the machine trusts. They are read once, because that takes some milliseconds.
+/// The certificate authorities that the machine trusts. They are read only once, because reading takes milliseconds.
 static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
-    let found = rustls_native_certs::load_native_certs();
-    roots.add_parsable_certificates(found.certs);
+    let system_store = rustls_native_certs::load_native_certs();
+    roots.add_parsable_certificates(system_store.certs);
     roots
 });
 
-/// Connects to the API as one user. It does not listen.
-pub struct User {
+/// Opens TLS connections to one server, optionally with a client certificate. It cannot listen.
+pub struct TlsClient {
     network: Rc<dyn Network>,
     config: Arc<ClientConfig>,
-    name: ServerName<'static>,
+    server_name: ServerName<'static>,
 }
 
-impl User {
-    /// Creates the client from PEM data: the authorities to trust (if empty, the machine's), and the user's certificate
-    /// and key. `name` is the name that the server's certificate must have.
+impl TlsClient {
+    /// Creates the client from PEM data. `authorities` are the certificate authorities to trust; if it is empty, the
+    /// machine's authorities are trusted. The server's certificate must be valid for `server_name`.
     pub fn new(
         network: Rc<dyn Network>,
         authorities: &[u8],
-        user: Option<(&[u8], &[u8])>,
-        name: &str,
+        certificate_and_key: Option<(&[u8], &[u8])>,
+        server_name: &str,
     ) -> io::Result<Self> {
         let invalid = |what: &str, error: &dyn std::fmt::Display| {
             io::Error::other(format!("{what}: {error}"))
@@ -59,7 +59,7 @@ impl User {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_root_certificates(roots);
-        let config = match user {
+        let config = match certificate_and_key {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
                 let chain = certificates(certificate, "the client certificate")?;
@@ -69,11 +69,11 @@ impl User {
                 config.map_err(|error| invalid("the client certificate", &error))?
             }
         };
-        let name = ServerName::try_from(name.to_owned());
+        let server_name = ServerName::try_from(server_name.to_owned());
         Ok(Self {
             network,
             config: Arc::new(config),
-            name: name.map_err(|error| invalid("the server's name", &error))?,
+            server_name: server_name.map_err(|error| invalid("the server's name", &error))?,
         })
     }
 
@@ -87,13 +87,13 @@ impl User {
     /// Runs the TLS handshake over an open connection.
     pub async fn secure(&self, stream: BoxStream) -> io::Result<BoxStream> {
         let connector = TlsConnector::from(self.config.clone());
-        let connected = connector.connect(self.name.clone(), stream).await?;
+        let connected = connector.connect(self.server_name.clone(), stream).await?;
         Ok(Box::new(connected))
     }
 }
 
 #[async_trait(?Send)]
-impl Network for User {
+impl Network for TlsClient {
     async fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
         Err(io::ErrorKind::Unsupported.into())
     }

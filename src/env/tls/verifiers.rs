@@ -15,20 +15,20 @@ use rustls::time_provider::TimeProvider;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use super::crypto::provider;
-use crate::env::network::Speaker;
+use crate::env::network::PeerRole;
 
-/// The maximum number of intermediate certificates. A node sends one while the cluster secret is being replaced. rustls
-/// tries the intermediates in every order, which takes seconds for 200 certificates.
+/// The maximum number of intermediate certificates. A node sends one while the cluster secret is being replaced. The
+/// limit is needed because rustls tries the intermediates in every order, which takes seconds for 200 certificates.
 const INTERMEDIATES_MAX: usize = 2;
-/// The most bytes of all certificates that one side presents; a usual certificate has 500. They are parsed before the
-/// peer is authenticated, and stay in memory while the connection is open.
+/// The maximum total size of a peer's certificates. A typical certificate has 500 bytes. The certificates are parsed
+/// before the peer is authenticated, and stay in memory while the connection is open.
 const CHAIN_BYTES_MAX: usize = 16 << 10;
 
 fn check_size(
     end_entity: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
 ) -> Result<(), Error> {
-    let bytes = end_entity.len() + intermediates.iter().map(|other| other.len()).sum::<usize>();
+    let bytes = end_entity.len() + intermediates.iter().map(|cert| cert.len()).sum::<usize>();
     if bytes > CHAIN_BYTES_MAX {
         let reason = format!("its certificates have more than {CHAIN_BYTES_MAX} bytes");
         return Err(Error::General(reason));
@@ -43,8 +43,8 @@ pub(super) struct FixedTime;
 impl TimeProvider for FixedTime {
     fn current_time(&self) -> Option<UnixTime> {
         /// 1 January 2026.
-        const MOMENT: Duration = Duration::from_secs(1_767_225_600);
-        Some(UnixTime::since_unix_epoch(MOMENT))
+        const SINCE_UNIX_EPOCH: Duration = Duration::from_secs(1_767_225_600);
+        Some(UnixTime::since_unix_epoch(SINCE_UNIX_EPOCH))
     }
 }
 
@@ -81,7 +81,8 @@ impl NodeVerifier {
         }))
     }
 
-    /// Verifies a member's or a worker's certificate. An expired worker certificate is accepted here.
+    /// Verifies a member's or a worker's certificate. A worker's certificate is verified as of the start of its
+    /// validity, so an expired one is accepted here. [`identify_peer`] checks the expiry.
     pub(super) fn verify_chain(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -92,18 +93,18 @@ impl NodeVerifier {
             let reason = "it shows more certificates than any node has";
             return Err(Error::General(reason.to_owned()));
         }
-        let moment = FixedTime
+        let fixed_time = FixedTime
             .current_time()
             .expect("the fixed time is always known");
-        let member = self
+        let as_member = self
             .members
-            .verify_client_cert(end_entity, intermediates, moment);
-        let Err(error) = member else { return Ok(()) };
+            .verify_client_cert(end_entity, intermediates, fixed_time);
+        let Err(error) = as_member else { return Ok(()) };
         if let Some(workers) = &self.workers
-            && let Some(worker) = WorkerCertificate::read(end_entity)
-            && let Ok(from) = worker.from.duration_since(SystemTime::UNIX_EPOCH)
+            && let Some(worker) = WorkerCertificate::parse(end_entity)
+            && let Ok(start) = worker.valid_from.duration_since(SystemTime::UNIX_EPOCH)
             && workers
-                .verify_client_cert(end_entity, intermediates, UnixTime::since_unix_epoch(from))
+                .verify_client_cert(end_entity, intermediates, UnixTime::since_unix_epoch(start))
                 .is_ok()
         {
             return Ok(());
@@ -123,15 +124,17 @@ impl NodeVerifier {
 /// The role of the peer that presented these certificates. [`NodeVerifier`] must have verified them, so the issuer's
 /// name can be trusted to distinguish members from workers. A worker with an expired certificate counts as
 /// unauthenticated, and may request a new certificate.
-pub(super) fn speaker(chain: Option<&[CertificateDer<'_>]>, now: SystemTime) -> Speaker {
+pub(super) fn identify_peer(chain: Option<&[CertificateDer<'_>]>, now: SystemTime) -> PeerRole {
     let end_entity = chain.and_then(<[_]>::first);
     match end_entity.and_then(|end_entity| Some((issuer_realm(end_entity)?, end_entity))) {
-        Some((Realm::Members, _)) => Speaker::Member,
+        Some((Realm::Members, _)) => PeerRole::Member,
         Some((Realm::Workers, end_entity)) => {
-            let worker = WorkerCertificate::read(end_entity).filter(|worker| worker.is_valid(now));
-            worker.map_or(Speaker::Stranger, |worker| Speaker::Worker(Rc::new(worker)))
+            let worker = WorkerCertificate::parse(end_entity).filter(|worker| worker.is_valid(now));
+            worker.map_or(PeerRole::Stranger, |worker| {
+                PeerRole::Worker(Rc::new(worker))
+            })
         }
-        Some((Realm::Api, _)) | None => Speaker::Stranger,
+        Some((Realm::Api, _)) | None => PeerRole::Stranger,
     }
 }
 
@@ -172,7 +175,8 @@ impl ServerCertVerifier for NodeVerifier {
 }
 
 impl ClientCertVerifier for NodeVerifier {
-    /// Members accept a node without a certificate, so that it can exchange its token for one. Workers do not.
+    /// Members accept a node without a certificate, so that the node can exchange its join token for a certificate.
+    /// Workers require a certificate.
     fn client_auth_mandatory(&self) -> bool {
         self.workers.is_none()
     }
@@ -275,7 +279,7 @@ impl ClientCertVerifier for AnyClientVerifier {
 
 #[cfg(test)]
 mod tests {
-    use kagero_trust::{Authorities, ClusterSecret, Leaf, Uses};
+    use kagero_trust::{Authorities, CertificateUsage, ClusterSecret, LeafSpec};
 
     use super::*;
 
@@ -283,12 +287,12 @@ mod tests {
     fn long_chains_and_large_certificates_are_refused_before_parsing() {
         let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
         let members = Authorities::new(&secret, Realm::Members);
-        let leaf = Leaf {
+        let leaf = LeafSpec {
             user: "member",
             groups: &[],
             names: &[],
             addresses: &[],
-            uses: Uses::Both,
+            uses: CertificateUsage::Both,
             valid: None,
         };
         let end_entity =
@@ -296,21 +300,35 @@ mod tests {
         let root = CertificateDer::from(members.roots().next().unwrap().to_vec());
         let mut roots = RootCertStore::empty();
         roots.add(root.clone()).unwrap();
-        let nodes = NodeVerifier::new(&Arc::new(roots), None, (secret.fingerprint(), "")).unwrap();
+        let node_verifier =
+            NodeVerifier::new(&Arc::new(roots), None, (secret.fingerprint(), "")).unwrap();
         let intermediates = vec![root; INTERMEDIATES_MAX + 1];
-        assert!(nodes.verify_chain(&end_entity, &intermediates[1..]).is_ok());
-        assert!(nodes.verify_chain(&end_entity, &intermediates).is_err());
+        assert!(
+            node_verifier
+                .verify_chain(&end_entity, &intermediates[1..])
+                .is_ok()
+        );
+        assert!(
+            node_verifier
+                .verify_chain(&end_entity, &intermediates)
+                .is_err()
+        );
 
         let large = [CertificateDer::from(vec![0; CHAIN_BYTES_MAX])];
-        assert!(nodes.verify_chain(&end_entity, &large).is_err());
-        let (api, now) = (
+        assert!(node_verifier.verify_chain(&end_entity, &large).is_err());
+        let (any_client, now) = (
             AnyClientVerifier(provider()),
             FixedTime.current_time().unwrap(),
         );
         assert!(
-            api.verify_client_cert(&end_entity, &intermediates, now)
+            any_client
+                .verify_client_cert(&end_entity, &intermediates, now)
                 .is_ok()
         );
-        assert!(api.verify_client_cert(&end_entity, &large, now).is_err());
+        assert!(
+            any_client
+                .verify_client_cert(&end_entity, &large, now)
+                .is_err()
+        );
     }
 }

@@ -10,7 +10,8 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-/// How often a lookup is tried if changes in the volume interrupt it, as openat2(2) advises.
+/// The maximum number of tries for a lookup. A concurrent rename can make a lookup fail with `EAGAIN`, and openat2(2)
+/// advises to try again.
 const TRIES_MAX: usize = 16;
 
 /// The real path, without symbolic links, of `relative_path` in the volume at `root`. Missing directories are created
@@ -18,12 +19,12 @@ const TRIES_MAX: usize = 16;
 pub(super) fn resolve(root: &Path, relative_path: &str, mode: u32) -> io::Result<PathBuf> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
-    let found = match open_beneath(&root, Path::new(relative_path)) {
+    let opened = match open_beneath(&root, Path::new(relative_path)) {
         Err(Errno::NOENT) => make_dirs_beneath(&root, relative_path, mode),
-        found => found.map_err(io::Error::from),
+        opened => opened.map_err(io::Error::from),
     };
-    let found = found.map_err(|error| explain(error, relative_path))?;
-    std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
+    let opened = opened.map_err(|error| sub_path_error(error, relative_path))?;
+    std::fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd()))
 }
 
 /// Opens the file `relative_path` for reading, if it is below `root`. Never blocks, not even for a FIFO.
@@ -51,7 +52,7 @@ pub(in crate::env) fn make_file(root: &Path, relative_path: &Path, mode: u32) ->
     let name = name.ok_or(io::ErrorKind::InvalidFilename)?;
     let dir = dir.map(Path::to_string_lossy).unwrap_or_default();
     let dir = make_dirs_beneath(&root, &dir, dirs_mode)?;
-    // `EXCL` also refuses an existing link.
+    // With `EXCL`, an existing symbolic link is not followed.
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     match rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR) {
         Err(Errno::EXIST) => Ok(()),
@@ -66,12 +67,13 @@ fn open_beneath(root: &OwnedFd, path: &Path) -> Result<OwnedFd, Errno> {
     loop {
         match rustix::fs::openat2(root, path, flags, Mode::empty(), ResolveFlags::BENEATH) {
             Err(Errno::AGAIN) if tries < TRIES_MAX => tries += 1,
-            found => return found,
+            opened => return opened,
         }
     }
 }
 
-/// Walks down the path and creates missing directories, each one in the directory that was opened before.
+/// Walks down the path and creates missing directories. Each directory is created through the open file descriptor of
+/// its parent. Returns the last directory.
 fn make_dirs_beneath(root: &OwnedFd, relative_path: &str, mode: u32) -> io::Result<OwnedFd> {
     let mut path = PathBuf::new();
     let mut dir = root.try_clone()?;
@@ -82,7 +84,7 @@ fn make_dirs_beneath(root: &OwnedFd, relative_path: &str, mode: u32) -> io::Resu
         path.push(name);
         dir = match open_beneath(root, &path) {
             Err(Errno::NOENT) => make_dir_in(&dir, Path::new(name), mode)?,
-            found => found?,
+            opened => opened?,
         };
     }
     Ok(dir)
@@ -92,13 +94,13 @@ fn make_dir_in(dir: &OwnedFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     rustix::fs::mkdirat(dir, name, Mode::RWXU)?;
     // A pod may have replaced the new directory with a symbolic link. `NOFOLLOW` refuses such a link.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = rustix::fs::openat(dir, name, flags, Mode::empty())?;
+    let new_dir = rustix::fs::openat(dir, name, flags, Mode::empty())?;
     // Set the mode explicitly, because the umask of this process would remove some of its bits.
-    rustix::fs::fchmod(&folder, Mode::from_raw_mode(mode))?;
-    Ok(folder)
+    rustix::fs::fchmod(&new_dir, Mode::from_raw_mode(mode))?;
+    Ok(new_dir)
 }
 
-fn explain(error: io::Error, relative_path: &str) -> io::Error {
+fn sub_path_error(error: io::Error, relative_path: &str) -> io::Error {
     let reason = match Errno::from_io_error(&error) {
         Some(Errno::XDEV) => "a symbolic link leads out of its volume".to_owned(),
         Some(Errno::NOSYS) => "a safe lookup needs Linux 5.6 or newer".to_owned(),
@@ -118,12 +120,12 @@ mod tests {
     fn a_link_cannot_lead_out_of_its_volume() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().canonicalize().unwrap();
-        let (root, other) = (dir.join("volume"), dir.join("host"));
+        let (root, host) = (dir.join("volume"), dir.join("host"));
         fs::create_dir_all(root.join("a/real")).unwrap();
-        fs::create_dir(&other).unwrap();
+        fs::create_dir(&host).unwrap();
         fs::write(root.join("file"), "").unwrap();
         for (target, link) in [
-            (other.to_str().unwrap(), "absolute"),
+            (host.to_str().unwrap(), "absolute"),
             ("../host", "up"),
             ("a/real", "within"),
             ("nowhere", "dangling"),
@@ -138,9 +140,9 @@ mod tests {
             lookup("within/./new//b").unwrap(),
             root.join("a/real/new/b")
         );
-        let made = fs::metadata(root.join("a/real/new/b")).unwrap();
-        assert_eq!(made.permissions().mode() & 0o7777, 0o750);
-        for outside in [
+        let metadata = fs::metadata(root.join("a/real/new/b")).unwrap();
+        assert_eq!(metadata.permissions().mode() & 0o7777, 0o750);
+        for bad_path in [
             "absolute",
             "absolute/new",
             "up",
@@ -149,12 +151,12 @@ mod tests {
             "magic/etc",
             "dangling",
         ] {
-            let refused = lookup(outside).unwrap_err().to_string();
-            assert!(refused.contains(outside), "{refused}");
+            let error = lookup(bad_path).unwrap_err().to_string();
+            assert!(error.contains(bad_path), "{error}");
         }
         assert!(lookup("up").unwrap_err().to_string().contains("leads out"));
         assert_eq!(
-            fs::read_dir(&other).unwrap().count(),
+            fs::read_dir(&host).unwrap().count(),
             0,
             "nothing should be created outside the volume"
         );

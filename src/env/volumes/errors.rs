@@ -1,4 +1,4 @@
-//! The errors of creating and removing volumes. Runtimes return them too.
+//! The errors of creating and removing volumes. Container runtimes also return these errors.
 
 /// Why a volume could not be created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

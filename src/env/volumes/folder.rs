@@ -10,15 +10,15 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, chownat, openat};
 use rustix::io::Errno;
 
-use super::{EMPTY_MODE, GROUP_WRITES, make_dir, make_dirs, sized};
+use super::{EMPTY_DIR_MODE, GROUP_WRITE_BITS, make_dir, make_dirs, sized};
 use crate::env::trees;
 
 /// The directory that holds the folders of all PersistentVolumes, relative to the node's data directory.
 pub(super) const STORAGE_DIR: &str = "storage";
 
-/// Creates the folder `name` in `dir` and returns its path. As in k3s, it is open to every user, because only its pods
-/// can reach it. An existing folder is left unchanged, so that a retry does not undo stricter permissions that a
-/// database has set. `size` limits its content, in bytes.
+/// Creates the folder `name` in `dir` and returns its path. As in k3s, every user may write to the folder. This is safe
+/// because only the pods that mount the folder can reach it. An existing folder is left unchanged, so that a retry does
+/// not undo stricter permissions that a database has set. `size` limits the folder's content, in bytes.
 pub(super) fn make(
     dir: &Path,
     name: &str,
@@ -28,7 +28,7 @@ pub(super) fn make(
     let path = dir.join(validate_name(name)?);
     make_dirs(dir, parents_mode)?;
     if !path.is_dir() {
-        make_dir(&path, EMPTY_MODE)?;
+        make_dir(&path, EMPTY_DIR_MODE)?;
     }
     size.map_or(Ok(()), |size| sized::make(&path, size))?;
     let path = path.canonicalize()?;
@@ -46,7 +46,7 @@ pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// Checks that `name` is a single path component. It comes from an object that a client may have written.
+/// Checks that `name` is a single path component. The name comes from an object that a client may have written.
 pub(super) fn validate_name(name: &str) -> io::Result<&str> {
     let is_plain = !matches!(name, "" | "." | "..") && !name.contains('/');
     is_plain
@@ -54,7 +54,8 @@ pub(super) fn validate_name(name: &str) -> io::Result<&str> {
         .ok_or_else(|| io::ErrorKind::InvalidFilename.into())
 }
 
-/// Mounts the file system of a folder in `dir`, if it has one. Paths outside `dir` are ignored.
+/// If the folder `path` is directly in `dir` and has a file system of its own (see `sized.rs`), mounts that file
+/// system. Does nothing for other paths.
 pub(super) fn mount_if_managed(dir: &Path, path: &Path) -> io::Result<()> {
     match dir.canonicalize() {
         Ok(storage_dir) if path.parent() == Some(&storage_dir) => sized::mount(path),
@@ -63,8 +64,8 @@ pub(super) fn mount_if_managed(dir: &Path, path: &Path) -> io::Result<()> {
 }
 
 /// Checks that a volume's folder exists, and assigns the folder to the pod's `fsGroup`. A missing folder is never
-/// created here, because an empty folder would hide the loss of data. If `sees_host` is false, the container engine
-/// checks that the folder exists.
+/// created here, because an empty folder would hide the loss of data. If this process may not see the host's files
+/// (`sees_host` is false), a missing folder is left for the container engine to report.
 pub(super) fn prepare(path: &Path, group: Option<u32>, sees_host: bool) -> io::Result<()> {
     let metadata = match fs::metadata(path) {
         Err(_) if !sees_host => return Ok(()),
@@ -78,26 +79,33 @@ pub(super) fn prepare(path: &Path, group: Option<u32>, sees_host: bool) -> io::R
         metadata => metadata?,
     };
     match group {
-        // As with `fsGroupChangePolicy: OnRootMismatch`: a large volume is walked through once, not at each start.
+        // As with `fsGroupChangePolicy: OnRootMismatch`: a large volume is walked only once, not at each pod start.
         Some(group) if metadata.gid() != group && metadata.is_dir() => {
             set_group_recursively(
-                &rustix::fs::open(path, DIRECTORY, Mode::empty())?,
+                &rustix::fs::open(path, DIR_FLAGS, Mode::empty())?,
                 Gid::from_raw(group),
                 0,
             )?;
-            super::make_dir_with_group(path, metadata.mode() & 0o7777, GROUP_WRITES, Some(group))
+            super::make_dir_with_group(
+                path,
+                metadata.mode() & 0o7777,
+                GROUP_WRITE_BITS,
+                Some(group),
+            )
         }
         _ => Ok(()),
     }
 }
 
-const DIRECTORY: OFlags = OFlags::DIRECTORY
+const DIR_FLAGS: OFlags = OFlags::DIRECTORY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
-/// The greatest depth at which the group is changed, because each level holds a file open.
+/// The maximum directory depth at which the group is changed. It is limited because each level keeps a file descriptor
+/// open.
 const DEPTH_MAX: usize = 200;
 
-/// Gives everything in a directory to a group. Never follows a symbolic link: pods may write to the volume meanwhile.
+/// Changes the group of everything in a directory, and lets that group write. Never follows a symbolic link: pods may
+/// write to the volume meanwhile.
 fn set_group_recursively(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
@@ -110,9 +118,9 @@ fn set_group_recursively(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), 
             Err(error) => return Err(error),
         }
         if entry.file_type() == FileType::Directory && depth < DEPTH_MAX {
-            match openat(dir, name, DIRECTORY, Mode::empty()) {
+            match openat(dir, name, DIR_FLAGS, Mode::empty()) {
                 Ok(subdir) => {
-                    let mode = rustix::fs::fstat(&subdir)?.st_mode | GROUP_WRITES;
+                    let mode = rustix::fs::fstat(&subdir)?.st_mode | GROUP_WRITE_BITS;
                     rustix::fs::fchmod(&subdir, Mode::from_raw_mode(mode & 0o7777))?;
                     set_group_recursively(&subdir, group, depth + 1)?;
                 }
@@ -127,8 +135,8 @@ fn set_group_recursively(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), 
     Ok(())
 }
 
-/// Lets the owner and the group read and write a file. The file is not opened, because a pod may have replaced it with
-/// a device, and opening a watchdog device restarts the machine.
+/// Lets the owner and the group read and write a file. The file is opened only as a path (`O_PATH`), because a pod may
+/// have replaced it with a device. Really opening a watchdog device would restart the machine.
 fn grant_group_access(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let Ok(file) = openat(dir, name, flags, Mode::empty()) else {
@@ -149,12 +157,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_stays_as_its_pods_left_it_until_it_is_removed() {
+    fn make_keeps_an_existing_folder_and_prepare_fails_for_a_removed_one() {
         let dir = tempfile::tempdir().unwrap();
         let storage_dir = dir.path().join("storage");
         let path = make(&storage_dir, "pvc-1_default_data", 0o700, None).unwrap();
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o7777;
-        assert_eq!(mode(), EMPTY_MODE);
+        assert_eq!(mode(), EMPTY_DIR_MODE);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
         fs::write(Path::new(&path).join("table"), "rows").unwrap();
         assert_eq!(
@@ -164,25 +172,25 @@ mod tests {
         assert_eq!(mode(), 0o700, "the stricter mode should be kept");
         prepare(Path::new(&path), None, true).unwrap();
         remove(&storage_dir, "pvc-1_default_data").unwrap();
-        let missing = prepare(Path::new(&path), None, true)
+        let error = prepare(Path::new(&path), None, true)
             .unwrap_err()
             .to_string();
-        assert!(missing.contains(&path), "{missing}");
+        assert!(error.contains(&path), "{error}");
         remove(&storage_dir, "pvc-1_default_data").unwrap();
     }
 
     #[test]
-    fn an_entry_that_replaced_a_file_is_left_alone() {
+    fn group_access_is_granted_only_to_regular_files() {
         let dir = tempfile::tempdir().unwrap();
-        let open = rustix::fs::open(dir.path(), DIRECTORY, Mode::empty()).unwrap();
-        let mode_after = |name: &CStr, kind: FileType| {
-            rustix::fs::mknodat(&open, name, kind, Mode::RUSR, 0).unwrap();
-            grant_group_access(&open, name).unwrap();
-            let metadata = rustix::fs::statat(&open, name, AtFlags::empty()).unwrap();
+        let dir_fd = rustix::fs::open(dir.path(), DIR_FLAGS, Mode::empty()).unwrap();
+        let mode_after_grant = |name: &CStr, kind: FileType| {
+            rustix::fs::mknodat(&dir_fd, name, kind, Mode::RUSR, 0).unwrap();
+            grant_group_access(&dir_fd, name).unwrap();
+            let metadata = rustix::fs::statat(&dir_fd, name, AtFlags::empty()).unwrap();
             metadata.st_mode & 0o777
         };
-        assert_eq!(mode_after(c"file", FileType::RegularFile), 0o660);
-        assert_eq!(mode_after(c"other", FileType::Fifo), 0o400);
+        assert_eq!(mode_after_grant(c"file", FileType::RegularFile), 0o660);
+        assert_eq!(mode_after_grant(c"other", FileType::Fifo), 0o400);
     }
 
     #[test]

@@ -11,8 +11,9 @@ use crate::agent::HostPathType;
 /// Mode of a file that is created, as in Kubernetes.
 const FILE_MODE: u32 = 0o644;
 
-/// Makes sure that `path` exists and has the type `expected`. Without `sees_host`, missing
-/// paths are left to the container engine, which creates directories and returns an error for other types.
+/// Makes sure that `path` exists and has the type `expected`. If `sees_host` is false, this process may not see the
+/// host's files. Then a missing path is left to the container engine, which creates a directory or returns an error.
+/// Only a `FileOrCreate` file is still created here.
 pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io::Result<()> {
     use HostPathType as Type;
     let actual = match fs::metadata(path) {
@@ -43,15 +44,15 @@ pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io
 
 fn make_file(path: &Path) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
-    let made = options.append(true).create(true).mode(FILE_MODE).open(path);
-    let explain = |error: io::Error| {
+    let result = options.append(true).create(true).mode(FILE_MODE).open(path);
+    let add_path = |error: io::Error| {
         let message = format!("cannot create the file {}: {error}", path.display());
         io::Error::new(error.kind(), message)
     };
-    made.map(drop).map_err(explain)
+    result.map(drop).map_err(add_path)
 }
 
-/// The error, worded as in the kubelet.
+/// The error for a path that does not have the expected type. The text is the same as the kubelet's.
 fn type_error(path: &Path, expected: HostPathType) -> io::Error {
     use HostPathType as Type;
     let type_name = match expected {
@@ -83,18 +84,18 @@ mod tests {
         ensure("new.conf", HostPathType::FileOrCreate).unwrap();
         assert_eq!(fs::read(path("new.conf")).unwrap(), b"kept");
         for (name, expected) in [
-            ("later", HostPathType::Directory),
+            ("missing", HostPathType::Directory),
             ("new.conf", HostPathType::Directory),
             ("new.conf", HostPathType::DirectoryOrCreate),
             ("made", HostPathType::File),
             ("made", HostPathType::FileOrCreate),
-            ("later/new.conf", HostPathType::FileOrCreate),
+            ("missing/new.conf", HostPathType::FileOrCreate),
             ("new.conf", HostPathType::Socket),
         ] {
-            let refused = ensure(name, expected).unwrap_err().to_string();
-            assert!(refused.contains(path(name).to_str().unwrap()), "{refused}");
+            let error = ensure(name, expected).unwrap_err().to_string();
+            assert!(error.contains(path(name).to_str().unwrap()), "{error}");
         }
-        assert!(!path("later").exists());
+        assert!(!path("missing").exists());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Termination message files (`terminationMessagePath`), in which containers can say why they ended.
 //!
-//! They are on the node's disk like everything else that a container writes, so they can grow as long as the disk
-//! allows. Only the end of a file is read.
+//! These files are on the node's disk, like everything else that a container writes, so only the disk limits their
+//! size. Only the end of a file is read.
 
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -14,7 +14,7 @@ use super::{VolumeStore, make_dirs};
 use crate::agent::bounds::MESSAGE_BYTES_MAX;
 
 /// Mode of a message file. Any user in the container may write. Users of the node cannot list the parent directory.
-const MODE: u32 = 0o666;
+const FILE_MODE: u32 = 0o666;
 /// How many attempts (runs) of a container keep their message files: the newest attempt and the one before.
 const ATTEMPTS_KEPT: u32 = 2;
 
@@ -31,20 +31,20 @@ impl VolumeStore {
         container: &str,
         attempt: u32,
     ) -> io::Result<PathBuf> {
-        if let Some(old) = attempt.checked_sub(ATTEMPTS_KEPT) {
+        if let Some(old_attempt) = attempt.checked_sub(ATTEMPTS_KEPT) {
             // If this fails, the file is removed with the pod.
-            let _ = fs::remove_file(self.message_path(uid, container, old));
+            let _ = fs::remove_file(self.message_path(uid, container, old_attempt));
         }
         let path = self.message_path(uid, container, attempt);
         if let Some(dir) = path.parent() {
             make_dirs(dir, self.parents_mode)?;
         }
         fs::write(&path, "")?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(MODE))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE))?;
         Ok(path)
     }
 
-    /// The last [`MESSAGE_BYTES_MAX`] bytes that a container wrote; "" if there are none.
+    /// The last [`MESSAGE_BYTES_MAX`] bytes of an attempt's message file; "" if the attempt wrote nothing.
     pub fn message(&self, uid: &str, container: &str, attempt: u32) -> String {
         // A file that is missing or not readable counts as empty.
         read_tail(&self.message_path(uid, container, attempt)).unwrap_or_default()
@@ -53,7 +53,7 @@ impl VolumeStore {
 
 /// The end of a file as text.
 pub(in crate::env) fn read_tail(path: &Path) -> io::Result<String> {
-    // The container may have replaced the file by a link to a file of the host, or by a FIFO, which would block the
+    // The container may have replaced the file with a link to a file of the host, or with a FIFO, which would block the
     // node.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let mut options = fs::OpenOptions::new();
@@ -84,17 +84,17 @@ mod tests {
     fn the_end_of_what_a_container_wrote_is_its_message() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
-        let first = store.create_message_file("u", "c", 0).unwrap();
+        let first_file = store.create_message_file("u", "c", 0).unwrap();
         assert_eq!(store.message("u", "c", 0), "");
         let text = format!("{}no database", "x".repeat(1 << 20));
-        fs::write(&first, text).unwrap();
+        fs::write(&first_file, text).unwrap();
         let message = store.message("u", "c", 0);
         assert_eq!(message.len(), MESSAGE_BYTES_MAX);
         assert!(message.ends_with("no database"));
         store.create_message_file("u", "c", 1).unwrap();
-        assert!(first.exists());
+        assert!(first_file.exists());
         store.create_message_file("u", "c", 2).unwrap();
-        assert!(!first.exists());
+        assert!(!first_file.exists());
         assert_eq!(store.message("u", "c", 0), "");
     }
 

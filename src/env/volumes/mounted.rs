@@ -10,16 +10,16 @@ use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use super::EMPTY_MODE;
+use super::EMPTY_DIR_MODE;
 use crate::agent::Login;
 
-/// Mounts an empty tmpfs with a size of `bytes`. Without the permission to mount, the directory stays an ordinary one
-/// in the run directory, without a limit.
-pub(super) fn memory(path: &Path, bytes: u64) -> io::Result<()> {
+/// Mounts an empty tmpfs with a size of `bytes`. If this process may not mount, `path` remains an ordinary directory
+/// without a size limit.
+pub(super) fn mount_tmpfs(path: &Path, bytes: u64) -> io::Result<()> {
     if is_mounted(path)? {
         return Ok(());
     }
-    let options = std::ffi::CString::new(format!("size={bytes},mode={EMPTY_MODE:o}"))?;
+    let options = std::ffi::CString::new(format!("size={bytes},mode={EMPTY_DIR_MODE:o}"))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     match mount("tmpfs", path, "tmpfs", flags, Some(options.as_c_str())) {
         Err(rustix::io::Errno::PERM) => Ok(()),
@@ -28,7 +28,7 @@ pub(super) fn memory(path: &Path, bytes: u64) -> io::Result<()> {
 }
 
 /// Mounts the folder `SERVER:/PATH` of an NFS server. mount(8) negotiates the protocol with the server.
-pub(super) fn nfs(path: &Path, source: &str, options: &[String]) -> io::Result<()> {
+pub(super) fn mount_nfs(path: &Path, source: &str, options: &[String]) -> io::Result<()> {
     if is_mounted(path)? {
         return Ok(());
     }
@@ -37,12 +37,12 @@ pub(super) fn nfs(path: &Path, source: &str, options: &[String]) -> io::Result<(
     if !options.is_empty() {
         command.args(["-o", &options.join(",")]);
     }
-    run(command.arg("--").arg(source).arg(path), "mount")
+    run_program(command.arg("--").arg(source).arg(path), "mount")
 }
 
 /// Mounts the folder `//SERVER/SHARE` of an SMB server. The password is passed in a temporary file in memory, because
 /// all users of the node can read command lines.
-pub(super) fn smb(
+pub(super) fn mount_smb(
     path: &Path,
     source: &str,
     options: &[String],
@@ -52,11 +52,11 @@ pub(super) fn smb(
         return Ok(());
     }
     let mut options = options.to_vec();
-    // No volume can have this name.
-    let file = path.with_extension("login~");
+    // The file is next to the volumes. Its name cannot collide with theirs, because a volume's name has no `~`.
+    let login_file = path.with_extension("login~");
     if let Some(login) = login {
-        write_login(&file, login)?;
-        options.push(format!("credentials={}", file.display()));
+        write_login(&login_file, login)?;
+        options.push(format!("credentials={}", login_file.display()));
     } else if !has_login_option(&options) {
         options.push("guest".to_owned());
     }
@@ -65,9 +65,9 @@ pub(super) fn smb(
     if !options.is_empty() {
         command.args(["-o", &options.join(",")]);
     }
-    let mounted = run(command.arg("--").arg(source).arg(path), "mount");
+    let mounted = run_program(command.arg("--").arg(source).arg(path), "mount");
     if login.is_some() {
-        fs::remove_file(&file)?;
+        fs::remove_file(&login_file)?;
     }
     mounted
 }
@@ -80,7 +80,7 @@ fn has_login_option(options: &[String]) -> bool {
 }
 
 /// Writes a credentials file for mount.cifs(8).
-fn write_login(file: &Path, login: &Login) -> io::Result<()> {
+fn write_login(login_file: &Path, login: &Login) -> io::Result<()> {
     let mut text = String::new();
     let domain = login.domain.as_deref();
     for (name, value) in [
@@ -96,22 +96,22 @@ fn write_login(file: &Path, login: &Login) -> io::Result<()> {
         writeln!(text, "{name}={value}").expect("a String write cannot fail");
     }
     // A file left by an earlier process may be readable by other users.
-    match fs::remove_file(file) {
+    match fs::remove_file(login_file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut private = fs::File::options();
-    let mut private = private
+    let mut private_file = fs::File::options();
+    let mut private_file = private_file
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(file)?;
-    private.write_all(text.as_bytes())
+        .open(login_file)?;
+    private_file.write_all(text.as_bytes())
 }
 
 /// Runs a program and waits for it. If the program fails, the error contains its stderr. If the program is not
 /// installed, the error names the Debian `package` to install.
-pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
+pub(super) fn run_program(command: &mut Command, package: &str) -> io::Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().map_err(|error| {
         let advice = match error.kind() {
@@ -124,7 +124,7 @@ pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
         return Ok(());
     }
     let stderr_text = String::from_utf8_lossy(&output.stderr);
-    let args = command.get_args().map(|word| word.to_string_lossy());
+    let args = command.get_args().map(|arg| arg.to_string_lossy());
     let args = args.collect::<Vec<_>>().join(" ");
     Err(io::Error::other(format!(
         "{name} {args}: {}",
@@ -132,8 +132,8 @@ pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
     )))
 }
 
-/// Unmounts every volume in a pod's directory. Fails if one cannot be unmounted, because removing the directory would
-/// then delete the server's files.
+/// Unmounts every volume in a pod's directory. Fails if a volume cannot be unmounted, because removing the directory
+/// could then delete the files on an NFS or SMB server.
 pub(super) fn unmount_all(volumes: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(volumes) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -153,10 +153,10 @@ pub(super) fn unmount_stacked(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether another file system begins at the path.
+/// Whether the path is a mount point, that is, on a different device than its parent.
 pub(super) fn is_mounted(path: &Path) -> io::Result<bool> {
     let parent = path.parent().unwrap_or(path);
-    let device = |path: &Path| fs::symlink_metadata(path).map(|found| found.dev());
+    let device = |path: &Path| fs::symlink_metadata(path).map(|metadata| metadata.dev());
     Ok(device(path)? != device(parent)?)
 }
 
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_has_its_limit_and_is_unmounted_before_anything_is_removed() {
+    fn a_tmpfs_enforces_its_size_and_can_be_unmounted() {
         if !rustix::process::geteuid().is_root() {
             return;
         }
@@ -173,7 +173,7 @@ mod tests {
         let path = dir.path().join("v");
         fs::create_dir(&path).unwrap();
         for _ in 0..2 {
-            memory(&path, 1 << 20).unwrap();
+            mount_tmpfs(&path, 1 << 20).unwrap();
         }
         fs::write(path.join("fits"), vec![0; 1 << 19]).unwrap();
         assert!(fs::write(path.join("large"), vec![0; 1 << 20]).is_err());
@@ -187,35 +187,32 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("v");
         fs::create_dir(&path).unwrap();
-        let refused = nfs(
+        let error = mount_nfs(
             &path,
             "127.0.0.1:/nowhere",
             &["soft,retry=0,timeo=1".to_owned()],
         );
-        assert!(refused.unwrap_err().to_string().contains("mount"));
+        assert!(error.unwrap_err().to_string().contains("mount"));
         let mut login = Login {
             username: "ann".to_owned(),
             password: "a=b,c".to_owned(),
             domain: None,
         };
-        let refused = smb(&path, "//127.0.0.1/nowhere", &[], Some(&login));
-        let refused = refused.unwrap_err().to_string();
-        assert!(
-            refused.contains("mount") && !refused.contains("a=b"),
-            "{refused}"
-        );
+        let error = mount_smb(&path, "//127.0.0.1/nowhere", &[], Some(&login));
+        let error = error.unwrap_err().to_string();
+        assert!(error.contains("mount") && !error.contains("a=b"), "{error}");
         assert_eq!(
             fs::read_dir(dir.path()).unwrap().count(),
             1,
             "the credentials file should be removed"
         );
-        let file = dir.path().join("login");
-        write_login(&file, &login).unwrap();
+        let login_file = dir.path().join("login");
+        write_login(&login_file, &login).unwrap();
         assert_eq!(
-            fs::read_to_string(&file).unwrap(),
+            fs::read_to_string(&login_file).unwrap(),
             "username=ann\npassword=a=b,c\n"
         );
         login.password = "a\ndomain=b".to_owned();
-        write_login(&file, &login).unwrap_err();
+        write_login(&login_file, &login).unwrap_err();
     }
 }

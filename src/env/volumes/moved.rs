@@ -13,9 +13,9 @@ use tokio::sync::mpsc;
 use super::{VolumeError, VolumeStore, folder, run_blocking, sized};
 use crate::env::objects::Pieces;
 
-/// Size of the pieces between the disk and the network.
+/// The size of the pieces in which a packed folder is sent.
 const PIECE_BYTES: usize = 1 << 20;
-/// The most pieces that are buffered between the disk and the network.
+/// The maximum number of pieces that are buffered between the disk and the network.
 const PIECES_MAX: usize = 8;
 /// The suffix of a folder that is still being unpacked.
 const UNFINISHED_SUFFIX: &str = "~unfinished";
@@ -26,12 +26,12 @@ impl VolumeStore {
         let (dir, name) = (self.data_dir.join(folder::STORAGE_DIR), name.to_owned());
         let (sender, receiver) = mpsc::channel(PIECES_MAX);
         tokio::task::spawn_local(run_blocking(move || {
-            let to = BufWriter::with_capacity(PIECE_BYTES, ChannelWriter(sender.clone()));
+            let writer = BufWriter::with_capacity(PIECE_BYTES, ChannelWriter(sender.clone()));
             let packed = folder::validate_name(&name).and_then(|name| {
                 let path = dir.join(name);
                 // After a reboot, the folder's file system may not be mounted yet.
                 sized::mount(&path)?;
-                pack_folder(&path, to)
+                pack_folder(&path, writer)
             });
             // An empty piece marks the end. Sending fails if the receiver no longer wants the rest.
             let _ = sender.blocking_send(packed.map(|()| Bytes::new()));
@@ -68,25 +68,26 @@ impl VolumeStore {
         let folder = name.to_owned();
         let unpacking = run_blocking(move || {
             let unfinished = format!("{folder}{UNFINISHED_SUFFIX}");
-            // The content of a full file system may need slightly more space when it is written again.
+            // Add 2 %: the content of a full file system may need slightly more space when it is written again.
             let size = size.map(|size| size + size / 50);
             // Remove what an interrupted attempt has left.
             folder::remove(&dir, &unfinished)?;
             let path = folder::make(&dir, &unfinished, parents_mode, size)?;
-            let from = ChannelReader {
+            let reader = ChannelReader {
                 receiver,
                 piece: Bytes::new(),
             };
-            if let Err(error) = unpack_folder(from, path.as_ref(), size.is_some()) {
+            let may_fill_disk = size.is_some(); // a folder with a size has a file system of its own
+            if let Err(error) = unpack_folder(reader, path.as_ref(), may_fill_disk) {
                 // The incomplete folder would waste space. If it cannot be removed now, the next attempt removes it.
                 let _ = folder::remove(&dir, &unfinished);
                 return Err(error);
             }
             let finished = dir.join(folder::validate_name(&folder)?);
-            // The folder is renamed last, because its final name shows that everything is complete.
+            // Rename the image file first and the folder last, because the folder's final name marks it as complete.
             sized::rename(path.as_ref(), &finished)?;
             fs::rename(path, finished)?;
-            // The old copy is removed soon, so the rename must be durable.
+            // The copy on the sending node is removed soon, so the rename must be durable.
             fs::File::open(&dir)?.sync_all()?;
             folder::make(&dir, &folder, parents_mode, size)
         });
@@ -97,7 +98,8 @@ impl VolumeStore {
         })
     }
 
-    /// The names of the folders on this node that belong to a PersistentVolume, finished or not.
+    /// The names of the folders on this node that belong to a PersistentVolume, including unfinished ones. A folder's
+    /// name begins with the volume's name and `_`.
     pub async fn folders_of(&self, volume: &str) -> Vec<String> {
         let (dir, prefix) = (
             self.data_dir.join(folder::STORAGE_DIR),
@@ -172,40 +174,45 @@ mod tests {
     #[actix::test]
     async fn a_folder_arrives_whole_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
-        let [here, there] = ["here", "there"].map(|node| {
+        let [source_store, target_store] = ["here", "there"].map(|node| {
             let node_dir = dir.path().join(node);
             VolumeStore::new(node_dir.join("run"), node_dir.join("data"))
         });
-        let from = here.make_folder("v_default_data", None).await.unwrap();
+        let source = source_store
+            .make_folder("v_default_data", None)
+            .await
+            .unwrap();
         // The content is incompressible, so that it takes several pieces.
         let mut content = vec![0; 3 << 20];
         Entropy::from_seed(1).fill_bytes(&mut content);
-        fs::write(format!("{from}/table"), &content).unwrap();
-        let pieces: Vec<Bytes> = here
+        fs::write(format!("{source}/table"), &content).unwrap();
+        let pieces: Vec<Bytes> = source_store
             .pack_folder("v_default_data")
             .try_collect()
             .await
             .unwrap();
         assert!(pieces.len() > 1);
-        let arriving = |pieces: &[Bytes]| stream::iter(pieces.to_vec()).map(Ok);
+        let stream_of = |pieces: &[Bytes]| stream::iter(pieces.to_vec()).map(Ok);
 
-        let broken = stream::iter([Err(io::Error::other("the store is gone"))]);
-        let broken = arriving(&pieces[..1]).chain(broken).boxed_local();
-        let refused = there.unpack_folder("v_default_data_1", None, broken).await;
+        let failing = stream::iter([Err(io::Error::other("the store is gone"))]);
+        let failing = stream_of(&pieces[..1]).chain(failing).boxed_local();
+        let result = target_store
+            .unpack_folder("v_default_data_1", None, failing)
+            .await;
         assert!(
-            refused
+            result
                 .unwrap_err()
                 .to_string()
                 .contains("the store is gone")
         );
-        let short = arriving(&pieces[..1]).boxed_local();
+        let truncated = stream_of(&pieces[..1]).boxed_local();
         assert!(
-            there
-                .unpack_folder("v_default_data_1", None, short)
+            target_store
+                .unpack_folder("v_default_data_1", None, truncated)
                 .await
                 .is_err()
         );
-        assert_eq!(there.folders_of("v").await, [""; 0]);
+        assert_eq!(target_store.folders_of("v").await, [""; 0]);
 
         // Test without a size, and with an enforced size, which needs root.
         let mut sizes = vec![None];
@@ -213,23 +220,26 @@ mod tests {
             sizes.push(Some(16 << 20));
         }
         for size in sizes {
-            let whole = arriving(&pieces).boxed_local();
-            let arrived = there.unpack_folder("v_default_data_1", size, whole);
-            let to = arrived.await.unwrap();
-            assert!(to.ends_with("/v_default_data_1"), "{to}");
-            assert_eq!(fs::read(format!("{to}/table")).unwrap(), content);
-            assert_eq!(there.folders_of("v").await, ["v_default_data_1"]);
-            let too_much = fs::write(format!("{to}/more"), vec![1; 15 << 20]);
-            assert_eq!(too_much.is_err(), size.is_some());
+            let whole = stream_of(&pieces).boxed_local();
+            let unpacking = target_store.unpack_folder("v_default_data_1", size, whole);
+            let target = unpacking.await.unwrap();
+            assert!(target.ends_with("/v_default_data_1"), "{target}");
+            assert_eq!(fs::read(format!("{target}/table")).unwrap(), content);
+            assert_eq!(target_store.folders_of("v").await, ["v_default_data_1"]);
+            let oversized_write = fs::write(format!("{target}/more"), vec![1; 15 << 20]);
+            assert_eq!(oversized_write.is_err(), size.is_some());
             // `pack_folder` should mount the file system again.
-            there.unmount_all().await.unwrap();
-            let again = there.pack_folder("v_default_data_1");
-            let again = again.try_collect::<Vec<Bytes>>().await.unwrap();
-            assert!(again.iter().map(Bytes::len).sum::<usize>() > content.len());
-            there.unmount_all().await.unwrap();
-            there.remove_folder("v_default_data_1").await.unwrap();
+            target_store.unmount_all().await.unwrap();
+            let repacked = target_store.pack_folder("v_default_data_1");
+            let repacked = repacked.try_collect::<Vec<Bytes>>().await.unwrap();
+            assert!(repacked.iter().map(Bytes::len).sum::<usize>() > content.len());
+            target_store.unmount_all().await.unwrap();
+            target_store
+                .remove_folder("v_default_data_1")
+                .await
+                .unwrap();
         }
-        let missing = here.pack_folder("w").try_collect::<Vec<_>>().await;
+        let missing = source_store.pack_folder("w").try_collect::<Vec<_>>().await;
         assert!(missing.is_err());
     }
 }

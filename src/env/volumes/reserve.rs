@@ -1,7 +1,7 @@
 //! Reserves part of the run directory for pods with small volume files (ConfigMaps, Secrets, tokens). Each pod may have
 //! 16 MiB of such files. If the run directory were full, no pod could start or get a new token.
 //!
-//! A pod with large files may not grow into the reserve, but may always replace its files if they do not grow.
+//! A pod with large files may not use the reserved space. But it may always replace its files if they do not grow.
 
 use std::io;
 use std::path::Path;
@@ -14,16 +14,17 @@ use crate::env::trees;
 
 /// A pod whose files take at most this many bytes may use the reserve.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
-/// The reserve in bytes, enough for 110 such pods. It is at most a quarter of the file system.
+/// The size of the reserve, enough for 110 pods with small files. If a quarter of the file system is less than this,
+/// only that quarter is reserved.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 
 /// The memory that the files use, in bytes. Each file is rounded up to whole pages.
 fn memory_bytes(files: &[File]) -> u64 {
-    let pages = |file: &File| file.content.len().next_multiple_of(FILE_BYTES_MIN) as u64;
-    files.iter().map(pages).sum()
+    let rounded_size = |file: &File| file.content.len().next_multiple_of(FILE_BYTES_MIN) as u64;
+    files.iter().map(rounded_size).sum()
 }
 
-/// Whether a pod with these volumes must stay out of the reserve.
+/// Whether the files in a pod's volumes are too large for the pod to use the reserve.
 pub(super) fn is_large(volumes: &[Volume]) -> bool {
     let sizes = volumes.iter().map(|volume| match &volume.content {
         VolumeContent::Files(files) => memory_bytes(files),
@@ -32,14 +33,14 @@ pub(super) fn is_large(volumes: &[Volume]) -> bool {
     sizes.sum::<u64>() > SMALL_BYTES_MAX
 }
 
-/// Fails if the volume at `path` would grow into the reserve with these files.
+/// Fails if replacing the content of the volume at `path` with `files` would use reserved space.
 pub(super) fn check(run_dir: &Path, path: &Path, files: &[File]) -> io::Result<()> {
     let growth = memory_bytes(files).saturating_sub(trees::size(path));
-    let space = statvfs(run_dir)?;
-    let reserve = (space.f_blocks * space.f_frsize / 4).min(RESERVE_BYTES_MAX);
-    let free = (space.f_bavail * space.f_frsize).saturating_sub(reserve);
+    let file_system = statvfs(run_dir)?;
+    let reserve = (file_system.f_blocks * file_system.f_frsize / 4).min(RESERVE_BYTES_MAX);
+    let free = (file_system.f_bavail * file_system.f_frsize).saturating_sub(reserve);
     // A tmpfs without a limit reports no blocks.
-    if growth <= free || space.f_blocks == 0 {
+    if growth <= free || file_system.f_blocks == 0 {
         return Ok(());
     }
     let message = format!(

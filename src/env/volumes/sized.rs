@@ -1,5 +1,5 @@
-//! Volumes that cannot grow beyond their size (`kagero.dev/size: enforced`). Each has a file system of its own, in a file beside
-//! its folder. That file takes disk space only for what was written.
+//! Volumes that cannot grow beyond their size (`kagero.dev/size: enforced`). Each has a file system of its own, which
+//! is stored in an image file next to the volume's folder. The image file takes disk space only for what was written.
 //!
 //! The file system stays mounted until the volume is removed. After a restart of the machine, it is mounted when the next pod
 //! needs it.
@@ -13,12 +13,12 @@ use std::process::Command;
 
 use rustix::fs::{FlockOperation, flock};
 
-use super::EMPTY_MODE;
-use super::mounted::{is_mounted, run, unmount_stacked};
+use super::EMPTY_DIR_MODE;
+use super::mounted::{is_mounted, run_program, unmount_stacked};
 
 /// The suffix of the file that holds a folder's file system.
 const IMAGE_SUFFIX: &str = ".ext4";
-/// The suffix of that file until the file system is complete.
+/// The suffix of an image file whose file system is not complete yet.
 const UNFINISHED_SUFFIX: &str = ".ext4.new";
 
 fn with_suffix(folder: &Path, suffix: &str) -> PathBuf {
@@ -27,7 +27,7 @@ fn with_suffix(folder: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Gives an empty folder a file system with this size, unless it has one.
+/// Gives an empty folder a file system with this size, or mounts the one that it already has.
 pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
     if image.exists() {
@@ -38,14 +38,14 @@ pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
     unmount_stacked(folder)?;
     File::create(&new_image)?.set_len(bytes)?;
     let format_and_mount = || -> io::Result<()> {
-        let mut make = Command::new("mkfs.ext4");
+        let mut mkfs = Command::new("mkfs.ext4");
         // No blocks are reserved for root, so a pod can fill its whole volume.
-        run(
-            make.args(["-q", "-F", "-m", "0"]).arg(&new_image),
+        run_program(
+            mkfs.args(["-q", "-F", "-m", "0"]).arg(&new_image),
             "e2fsprogs",
         )?;
-        mount_file(&new_image, folder)?;
-        fs::set_permissions(folder, Permissions::from_mode(EMPTY_MODE))?;
+        mount_image(&new_image, folder)?;
+        fs::set_permissions(folder, Permissions::from_mode(EMPTY_DIR_MODE))?;
         // Databases refuse to start in a folder that is not empty.
         fs::remove_dir(folder.join("lost+found"))?;
         fs::rename(&new_image, &image)
@@ -65,30 +65,30 @@ pub(super) fn mount(folder: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
-    // Two pods may start at once. Mounted twice, the file system would be destroyed.
+    // Two pods may start at once. Mounting the file system twice would destroy it.
     flock(&file, FlockOperation::LockExclusive)?;
     if is_mounted(folder)? {
         return Ok(());
     }
-    mount_file(&image, folder)
+    mount_image(&image, folder)
 }
 
-fn mount_file(image: &Path, folder: &Path) -> io::Result<()> {
+fn mount_image(image: &Path, folder: &Path) -> io::Result<()> {
     let mut mount = Command::new("mount");
-    // What is deleted in the volume no longer takes space on the node's disk (`discard`).
+    // With `discard`, deleting a file in the volume frees space on the node's disk.
     mount.args(["-t", "ext4", "-o", "loop,discard", "--"]);
-    run(mount.arg(image).arg(folder), "mount")
+    run_program(mount.arg(image).arg(folder), "mount")
 }
 
-/// If `folder` has its own file system, unmounts it and renames its image file, so that it belongs to `other`.
-pub(super) fn rename(folder: &Path, other: &Path) -> io::Result<()> {
+/// If `folder` has its own file system, unmounts it and renames its image file, so that it belongs to `new_folder`.
+pub(super) fn rename(folder: &Path, new_folder: &Path) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
     if !image.exists() {
         return Ok(());
     }
     unmount_stacked(folder)?;
     File::open(&image)?.sync_all()?;
-    fs::rename(image, with_suffix(other, IMAGE_SUFFIX))
+    fs::rename(image, with_suffix(new_folder, IMAGE_SUFFIX))
 }
 
 /// Unmounts and removes the file system of a folder, if it has one.
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_takes_no_more_than_its_size_and_is_mounted_again() {
+    fn a_volume_enforces_its_size_and_keeps_its_files_across_a_restart() {
         if !rustix::process::geteuid().is_root() {
             return;
         }
@@ -138,13 +138,13 @@ mod tests {
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
         assert_eq!(
             fs::metadata(&path).unwrap().permissions().mode() & 0o7777,
-            EMPTY_MODE
+            EMPTY_DIR_MODE
         );
         fs::write(path.join("fits"), vec![1; 8 << 20]).unwrap();
-        let full = fs::write(path.join("large"), vec![1; 9 << 20]).unwrap_err();
-        assert_eq!(full.kind(), io::ErrorKind::StorageFull);
+        let error = fs::write(path.join("large"), vec![1; 9 << 20]).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
 
-        // As after a restart of the machine.
+        // Simulate a restart of the machine.
         unmount_all(&storage_dir).unwrap();
         assert!(!path.join("fits").exists());
         for _ in 0..2 {
@@ -166,8 +166,8 @@ mod tests {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
-        let refused = folder::make(dir.path(), "v", 0o700, Some(1_000)).unwrap_err();
-        assert!(refused.to_string().contains("mkfs.ext4"), "{refused}");
+        let error = folder::make(dir.path(), "v", 0o700, Some(1_000)).unwrap_err();
+        assert!(error.to_string().contains("mkfs.ext4"), "{error}");
         assert!(!is_mounted(&dir.path().join("v")).unwrap());
         folder::remove(dir.path(), "v").unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);

@@ -12,6 +12,7 @@ fn file(path: &str, content: &'static str) -> File {
     }
 }
 
+/// A pod's volume list with one volume, named `v`, that contains these files.
 fn volume(files: Vec<File>) -> Vec<Volume> {
     let content = VolumeContent::Files(files);
     let name = "v".to_owned();
@@ -32,13 +33,13 @@ fn files_are_replaced_and_removed() {
     store
         .write_blocking("u", &volume(vec![file("d/b", "3")]))
         .unwrap();
-    let root = store.pod_dir("u").join("volumes/v");
+    let root = store.memory_dir("u").join("volumes/v");
     assert_eq!(fs::read_to_string(root.join("d/b")).unwrap(), "3");
     assert!(!root.join("a").exists());
     let mode = fs::metadata(root.join("d/b")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o640);
     store.remove_blocking("u").unwrap();
-    assert!(!store.pod_dir("u").exists());
+    assert!(!store.memory_dir("u").exists());
     store.remove_blocking("u").unwrap();
 }
 
@@ -50,7 +51,7 @@ fn only_containers_may_enter_a_volume_and_not_other_users_of_the_node() {
     store
         .write_blocking("u", &volume(vec![file("d/b", "")]))
         .unwrap();
-    let root = store.pod_dir("u").join("volumes/v");
+    let root = store.memory_dir("u").join("volumes/v");
     // The next write restores the mode, regardless of how the directory was created.
     fs::set_permissions(&root, fs::Permissions::from_mode(0o700)).unwrap();
     store
@@ -65,8 +66,8 @@ fn only_containers_may_enter_a_volume_and_not_other_users_of_the_node() {
     assert_eq!((mode(&root), mode(&root.join("d"))), (0o755, 0o755));
     let empty = store.disk_dir("u").join("volumes/e");
     assert_eq!(mode(&empty), 0o777);
-    for closed in ["run/pods", "run/pods/u", "data/pods", "data/pods/u"] {
-        assert_eq!(mode(&dir.path().join(closed)), 0o700, "{closed}");
+    for closed_dir in ["run/pods", "run/pods/u", "data/pods", "data/pods/u"] {
+        assert_eq!(mode(&dir.path().join(closed_dir)), 0o700, "{closed_dir}");
     }
     let mount = Mount {
         target: "/e".to_owned(),
@@ -82,16 +83,16 @@ fn a_file_path_outside_the_volume_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path(), dir.path());
     for path in ["../x", "/etc/x", "a/../../x"] {
-        let refused = store.write_blocking("u", &volume(vec![file(path, "")]));
-        assert_eq!(refused, Err(VolumeError::Path(path.to_owned())));
+        let result = store.write_blocking("u", &volume(vec![file(path, "")]));
+        assert_eq!(result, Err(VolumeError::Path(path.to_owned())));
     }
 }
 
 #[test]
-fn a_group_reads_files_and_writes_to_an_empty_directory() {
+fn the_fs_group_may_read_files_and_write_to_an_empty_dir() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
-    // The test's own group, because any user may assign files to that.
+    // Use the test's own group, because a process needs no privileges to give files to its own group.
     let group = fs::metadata(dir.path()).unwrap().gid();
     let mut volumes = volume(vec![file("d/key", "")]);
     if let VolumeContent::Files(files) = &mut volumes[0].content {
@@ -106,7 +107,7 @@ fn a_group_reads_files_and_writes_to_an_empty_directory() {
         volume.group = Some(group);
     }
     store.write_blocking("u", &volumes).unwrap();
-    let root = store.pod_dir("u").join("volumes");
+    let root = store.memory_dir("u").join("volumes");
     let gid_and_mode = |path: &str| {
         let meta = fs::metadata(root.join(path)).unwrap();
         (meta.gid(), meta.mode() & 0o7777)
@@ -132,20 +133,22 @@ fn large_files_leave_room_for_other_pods() {
     let dir = tempfile::tempdir().unwrap();
     let run = dir.path().join("run");
     fs::create_dir(&run).unwrap();
-    mounted::memory(&run, 4 << 20).unwrap();
+    mounted::mount_tmpfs(&run, 4 << 20).unwrap();
     if !mounted::is_mounted(&run).unwrap() {
-        return; // it needs root
+        return; // mounting needs root
     }
     let store = VolumeStore::new(run, dir.path().join("data"));
-    let large = volume(vec![File {
+    let large_volumes = volume(vec![File {
         content: vec![0_u8; 1 << 20].into(),
         ..file("a", "")
     }]);
-    let written = ["a", "b", "c", "d", "a"].map(|uid| store.write_blocking(uid, &large).is_ok());
-    let small = store.write_blocking("e", &volume(vec![file("token", "t")]));
+    // The tmpfs has 4 MiB, of which 1 MiB is reserved. So the fourth pod fails, but the first can replace its file.
+    let written =
+        ["a", "b", "c", "d", "a"].map(|uid| store.write_blocking(uid, &large_volumes).is_ok());
+    let small_write = store.write_blocking("e", &volume(vec![file("token", "t")]));
     mounted::unmount_all(dir.path()).unwrap();
     assert_eq!(written, [true, true, true, false, true]);
-    small.unwrap();
+    small_write.unwrap();
 }
 
 #[tokio::test]
@@ -173,10 +176,10 @@ async fn empty_dirs_on_disk_are_measured_without_following_links() {
     let disk = disk.unwrap();
     assert!(disk.available < disk.capacity, "{disk:?}");
     assert_eq!(pods.keys().collect::<Vec<_>>(), ["gone", "u"]);
-    assert_eq!(pods["gone"], PodFiles::default());
-    let used = &pods["u"].volumes;
-    assert_eq!(used.keys().collect::<Vec<_>>(), ["full", "link"]);
+    assert_eq!(pods["gone"], PodDiskUse::default());
+    let bytes_by_volume = &pods["u"].volumes;
+    assert_eq!(bytes_by_volume.keys().collect::<Vec<_>>(), ["full", "link"]);
     // Directories take some blocks too.
-    assert_eq!(used["full"] / MEBIBYTE, 2, "{used:?}");
-    assert!(used["link"] < MEBIBYTE, "{used:?}");
+    assert_eq!(bytes_by_volume["full"] / MEBIBYTE, 2, "{bytes_by_volume:?}");
+    assert!(bytes_by_volume["link"] < MEBIBYTE, "{bytes_by_volume:?}");
 }

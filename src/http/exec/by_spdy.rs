@@ -1,5 +1,5 @@
-//! `exec` and `attach` for kubectl before version 1.31, which opens one SPDY stream for each channel and names the
-//! channel in a header.
+//! `exec` and `attach` for kubectl before version 1.31. Such a client opens one SPDY stream for each channel and names
+//! the channel in a header.
 
 use std::future::ready;
 use std::io;
@@ -14,21 +14,22 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::{
-    CLOSE_TIMEOUT, Client, PINGS_MAX, drain_input, exit_status, has_piped_stdin, open_stream,
+    CLOSE_TIMEOUT, InputSinks, PINGS_MAX, drain_input, exit_status, has_piped_stdin, open_stream,
 };
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::exec::{Exec, ExecError, ExecOutput};
 use crate::env::network::BoxStream;
 use crate::http::spdy::{Frame, Reader, Writer};
 
-/// The only protocol with a status that can be parsed; kubectl offers it since 2016.
+/// The only SPDY subprotocol that reports the exit status as JSON. kubectl has offered it since 2016.
 pub(super) const PROTOCOL: &str = "v4.channel.k8s.io";
 /// How long a client may take to open its streams (the kubelet's `DefaultStreamCreationTimeout`).
 const STREAM_CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The streams that a client opens, by the header `streamtype`. Streams that the client does not need are absent.
+/// The ids of the streams that a client opens, one for each value of the header `streamtype`. A stream that the client
+/// does not need is `None`.
 #[derive(Clone, Copy, Debug, Default)]
-struct Streams {
+struct StreamIds {
     error: Option<u32>,
     stdin: Option<u32>,
     stdout: Option<u32>,
@@ -36,7 +37,7 @@ struct Streams {
     resize: Option<u32>,
 }
 
-impl Streams {
+impl StreamIds {
     /// Waits until the client has opened `stream_count` streams.
     async fn accept(
         reader: &mut Reader<ReadHalf<BoxStream>>,
@@ -44,8 +45,8 @@ impl Streams {
         stream_count: usize,
     ) -> io::Result<Self> {
         let mut streams = Self::default();
-        let mut count = 0;
-        while count < stream_count {
+        let mut opened_count = 0;
+        while opened_count < stream_count {
             match reader.next().await? {
                 Some(Frame::Open { stream, headers }) => {
                     let kind = headers.get("streamtype").map(String::as_str);
@@ -61,7 +62,7 @@ impl Streams {
                         }
                     };
                     *slot = Some(stream);
-                    count += 1;
+                    opened_count += 1;
                     writer.reply(stream).await?;
                 }
                 Some(Frame::Ping(id)) => writer.pong(id).await?,
@@ -84,26 +85,27 @@ impl Streams {
     }
 }
 
+/// Runs a session over SPDY: forwards input and output, and finally sends the exit status on the error stream.
 pub(super) async fn serve_session(
     stream: BoxStream,
     stream_count: usize,
-    nodes: &Recipient<OpenStream>,
-    open: OpenStream,
+    stream_opener: &Recipient<OpenStream>,
+    open_message: OpenStream,
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let opening = Streams::accept(&mut reader, &mut writer, stream_count);
+    let opening = StreamIds::accept(&mut reader, &mut writer, stream_count);
     let streams = timeout(STREAM_CREATION_TIMEOUT, opening).await??;
-    let has_input = has_piped_stdin(&open.target);
-    let outcome: Value = match open_stream(nodes, open).await {
+    let has_input = has_piped_stdin(&open_message.target);
+    let final_status: Value = match open_stream(stream_opener, open_message).await {
         Ok(Exec {
             stdin,
             size,
             mut output,
         }) => {
             let (pings, pending_pings) = mpsc::channel(PINGS_MAX);
-            let client = Client { stdin, size, pings };
-            let mut forwarding = pin!(forward_input(&mut reader, streams, client));
+            let sinks = InputSinks { stdin, size, pings };
+            let mut forwarding = pin!(forward_input(&mut reader, streams, sinks));
             tokio::select! {
                 biased;
                 result = send_output(&mut writer, streams, &mut output, pending_pings) => match result {
@@ -125,13 +127,15 @@ pub(super) async fn serve_session(
         }
         Err(status) => status.to_json(),
     };
-    if let Some(error) = streams.error {
+    if let Some(error_stream) = streams.error {
+        let text = final_status.to_string();
         writer
-            .data(error, outcome.to_string().as_bytes(), false)
+            .send_data(error_stream, text.as_bytes(), false)
             .await?;
     }
     for stream in streams.iter() {
-        writer.data(stream, b"", true).await?;
+        let is_last = true;
+        writer.send_data(stream, b"", is_last).await?;
     }
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
@@ -141,7 +145,7 @@ pub(super) async fn serve_session(
 
 async fn send_output(
     writer: &mut Writer<WriteHalf<BoxStream>>,
-    streams: Streams,
+    streams: StreamIds,
     output: &mut mpsc::Receiver<ExecOutput>,
     mut pings: mpsc::Receiver<Bytes>,
 ) -> io::Result<Result<i32, ExecError>> {
@@ -160,7 +164,7 @@ async fn send_output(
             },
         };
         if let Some(stream) = stream {
-            writer.data(stream, &bytes, false).await?;
+            writer.send_data(stream, &bytes, false).await?;
         }
     }
 }
@@ -168,31 +172,31 @@ async fn send_output(
 /// Forwards the client's messages until it disconnects.
 async fn forward_input(
     reader: &mut Reader<ReadHalf<BoxStream>>,
-    streams: Streams,
-    mut client: Client,
+    streams: StreamIds,
+    mut sinks: InputSinks,
 ) -> io::Result<()> {
     while let Some(frame) = reader.next().await? {
         match frame {
             Frame::Ping(id) => {
                 // If the queue is full, a pong is about to be sent anyway.
-                let _ = client
+                let _ = sinks
                     .pings
                     .try_send(Bytes::copy_from_slice(&id.to_be_bytes()));
             }
             Frame::Data {
                 stream,
                 bytes,
-                ends,
+                is_last,
             } if Some(stream) == streams.stdin => {
                 if !bytes.is_empty() {
-                    client.write(bytes).await;
+                    sinks.write_stdin(bytes).await;
                 }
-                if ends {
-                    client.stdin = None;
+                if is_last {
+                    sinks.stdin = None;
                 }
             }
             Frame::Data { stream, bytes, .. } if Some(stream) == streams.resize => {
-                client.resize(&bytes);
+                sinks.resize(&bytes);
             }
             _ => {}
         }

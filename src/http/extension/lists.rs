@@ -29,15 +29,16 @@ const CACHE_TTL: Duration = Duration::from_secs(30);
 const BACKOFF_FACTOR: u32 = 60;
 /// The longest response in bytes: about 200 resources.
 const LIST_BYTES_MAX: usize = 64 << 10;
-/// The most servers whose lists are fetched. For further servers, clients only see the group and version.
+/// The most servers whose lists are fetched. For any other server, clients only see the group and version.
 const SERVERS_MAX: usize = 64;
 /// The most servers that are queried concurrently.
 const CONCURRENT_FETCHES_MAX: usize = 16;
-/// The user name for these requests. It is sent with full permissions, which the server may require.
+/// The user name for these requests. The user is in the group `system:masters`, because the server may require
+/// permissions.
 const USER: &str = "system:kube-aggregator";
 
-/// The groups of other servers with their resources, for the aggregated form of `/apis`.
-pub(in crate::http) async fn aggregated(
+/// The groups of the extension API servers with their resources, for the aggregated form of `/apis`.
+pub(in crate::http) async fn aggregated_groups(
     context: &web::Data<Context>,
     view: &View,
     servers: &[Extension],
@@ -49,17 +50,19 @@ pub(in crate::http) async fn aggregated(
     let servers_to_fetch = &servers[..servers.len().min(SERVERS_MAX)];
     let started_at = Instant::now();
     lists.retain(|name, cached| {
-        let is_same = |server: &Extension| server.name == *name && server.changed == cached.changed;
-        servers_to_fetch.iter().any(is_same)
+        let is_unchanged = |server: &Extension| {
+            server.name == *name && server.mod_revision == cached.api_service_revision
+        };
+        servers_to_fetch.iter().any(is_unchanged)
     });
     let is_due = |server: &&Extension| {
         lists
             .get(&server.name)
             .is_none_or(|cached| cached.expires_at <= started_at)
     };
-    let due: Vec<&Extension> = servers_to_fetch.iter().filter(is_due).collect();
+    let due_servers: Vec<&Extension> = servers_to_fetch.iter().filter(is_due).collect();
     let mut results = BTreeMap::new();
-    let fetches = stream::iter(&due).map(|server| async move {
+    let fetches = stream::iter(&due_servers).map(|server| async move {
         let resources = fetch_resources(context, view, server).await;
         (&server.name, resources, started_at.elapsed())
     });
@@ -70,21 +73,21 @@ pub(in crate::http) async fn aggregated(
     });
     // Servers that have not responded by then count as failed.
     let _ = timeout(FETCH_TIMEOUT, collect_results).await;
-    for server in due {
+    for server in due_servers {
         let (resources, elapsed) = results
             .remove(&server.name)
             .unwrap_or((None, FETCH_TIMEOUT));
         let is_current = resources.is_some();
-        let previous = lists.remove(&server.name).map(|cached| cached.resources);
+        let previous_resources = lists.remove(&server.name).map(|cached| cached.resources);
         let ttl = if is_current {
             CACHE_TTL
         } else {
             elapsed * BACKOFF_FACTOR
         };
         let cached = ServerResources {
-            changed: server.changed,
+            api_service_revision: server.mod_revision,
             expires_at: Instant::now() + ttl,
-            resources: resources.or(previous).unwrap_or_default(),
+            resources: resources.or(previous_resources).unwrap_or_default(),
             is_current,
         };
         lists.insert(server.name.clone(), cached);
@@ -95,7 +98,7 @@ pub(in crate::http) async fn aggregated(
     })
 }
 
-/// Fetches the resources of a server. `None` if it fails or its response is invalid.
+/// Fetches the resources of a server. Returns `None` if the request fails or the response is invalid.
 async fn fetch_resources(context: &Context, view: &View, server: &Extension) -> Option<Vec<Value>> {
     let request = hyper::Request::get(format!("/apis/{}", server.group_version()));
     let request = request.header("accept", "application/json");
@@ -116,7 +119,8 @@ async fn fetch_resources(context: &Context, view: &View, server: &Extension) -> 
     }
     let body = Limited::new(response.into_body(), LIST_BYTES_MAX);
     let body = body.collect().await.ok()?.to_bytes();
-    // Parsed with the real type, because a client that cannot parse one group may reject all groups.
+    // Validate the list by parsing it as an `APIResourceList`, because a client that cannot parse one group may reject
+    // all groups.
     let list: APIResourceList = serde_json::from_slice(&body).ok()?;
     Some(extensions::resources(server, &list.resources))
 }

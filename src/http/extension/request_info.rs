@@ -44,6 +44,7 @@ impl RequestInfo {
                 });
             }
         };
+        // In deprecated paths, the verb comes before the resource.
         let (path_verb, parts) = match parts {
             [verb @ ("watch" | "proxy"), parts @ ..] if !parts.is_empty() => (Some(*verb), parts),
             _ => (None, parts),
@@ -55,6 +56,7 @@ impl RequestInfo {
             ["namespaces", namespace, parts @ ..] if !parts.is_empty() => (*namespace, parts),
             _ => ("", parts),
         };
+        // `parts` is now `[resource, name, subresource, …]`.
         let part = |index: usize| parts.get(index).copied().unwrap_or_default().to_owned();
         let has_name = parts.len() > 1;
         let verb = match *method {
@@ -108,9 +110,9 @@ impl RequestInfo {
 
     /// Whether this is a long-running request, which has no timeout. Kubernetes exempts the same requests.
     pub(super) fn is_long_running(&self) -> bool {
-        const SUBRESOURCES: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
+        const STREAMING_SUBRESOURCES: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
         ["watch", "proxy"].contains(&self.verb.as_str())
-            || SUBRESOURCES.contains(&self.subresource.as_str())
+            || STREAMING_SUBRESOURCES.contains(&self.subresource.as_str())
     }
 
     /// The `verb` label of the request's metrics.
@@ -127,6 +129,7 @@ impl RequestInfo {
 mod tests {
     use super::*;
 
+    /// Formats a request as `verb resource/subresource namespace/name`, or as `verb path` if it names no resource.
     fn summarize(method: &Method, path: &str) -> Result<String, Status> {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query).unwrap();
@@ -216,7 +219,7 @@ mod tests {
                 "{path}"
             );
         }
-        let options = summarize(&Method::OPTIONS, "/frogs").unwrap_err();
-        assert_eq!(options.code, 405);
+        let error = summarize(&Method::OPTIONS, "/frogs").unwrap_err();
+        assert_eq!(error.code, 405);
     }
 }

@@ -1,4 +1,5 @@
-//! Sends a log over a WebSocket, for browsers and other clients that cannot read an answer while it arrives.
+//! Sends a log over a WebSocket, for browsers and other clients that cannot read an HTTP response while it is still
+//! arriving.
 
 use std::io;
 
@@ -12,12 +13,13 @@ use crate::env::network::BoxStream;
 use crate::http::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
-const BASE64: &str = "base64.binary.k8s.io";
+const BASE64_PROTOCOL: &str = "base64.binary.k8s.io";
 /// The subprotocols. A client that names no subprotocol gets plain bytes.
-pub(super) const PROTOCOLS: [&str; 2] = [BASE64, "binary.k8s.io"];
+pub(super) const PROTOCOLS: [&str; 2] = [BASE64_PROTOCOL, "binary.k8s.io"];
 
-/// Sends pieces as messages until the log ends or the client disconnects. If `is_aborted` shows that the log was
-/// aborted, the connection is dropped without a close frame, so that the client does not mistake this for the end.
+/// Sends each piece of the log as a message, until the log ends or the client disconnects. If `is_aborted` shows that
+/// the log was aborted, the connection is dropped without a close frame, so that the client does not think the log is
+/// complete.
 pub(super) async fn send(
     stream: BoxStream,
     protocol: &str,
@@ -38,7 +40,7 @@ pub(super) async fn send(
             },
             _ = heartbeat.tick() => writer.pong(b"").await?,
             piece = log.recv() => match piece {
-                Some(Ok(bytes)) if protocol == BASE64 => writer.send_text(&STANDARD.encode(bytes)).await?,
+                Some(Ok(bytes)) if protocol == BASE64_PROTOCOL => writer.send_text(&STANDARD.encode(bytes)).await?,
                 Some(Ok(bytes)) => writer.send(&bytes).await?,
                 None if !is_aborted() => break,
                 Some(Err(_)) | None => return Ok(()),

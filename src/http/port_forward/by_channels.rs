@@ -9,39 +9,42 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::{PIECES_MAX, Pod, PortEvent};
+use super::{PortEvent, QUEUED_PIECES_MAX, TargetPod};
 use crate::env::network::BoxStream;
 use crate::http::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
-/// Carries the data of each port on two channels. The first message of a channel is the port's number.
-pub(super) async fn serve(stream: BoxStream, pod: &Pod, ports: Vec<u16>) -> io::Result<()> {
+/// Forwards each port over two channels: an even channel for data, and the next odd channel for an error. The first
+/// message on each channel is the port's number.
+pub(super) async fn serve(stream: BoxStream, pod: &TargetPod, ports: Vec<u16>) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
-    let (out, messages) = mpsc::channel::<(u8, Bytes)>(PIECES_MAX);
-    let (pings, pending_pings) = mpsc::channel(PIECES_MAX);
+    let (to_client, outgoing_messages) = mpsc::channel::<(u8, Bytes)>(QUEUED_PIECES_MAX);
+    let (pings, pending_pings) = mpsc::channel(QUEUED_PIECES_MAX);
     let mut connections = JoinSet::new();
-    let mut inputs = BTreeMap::new();
+    let mut to_pod_by_channel = BTreeMap::new();
     for (index, port) in ports.iter().copied().enumerate() {
         let channel = 2 * index as u8;
-        let (sender, input) = mpsc::channel(PIECES_MAX);
-        inputs.insert(channel, sender);
-        let out = out.clone();
+        let (sender, input) = mpsc::channel(QUEUED_PIECES_MAX);
+        to_pod_by_channel.insert(channel, sender);
+        let to_client = to_client.clone();
         let emit = async move |event| {
             // An error means that the client has disconnected, which ends all connections.
             let _ = match event {
-                PortEvent::Data(bytes) => out.send((channel, bytes)).await,
-                PortEvent::Ended(Some(why)) => out.send((channel + 1, Bytes::from(why))).await,
+                PortEvent::Data(bytes) => to_client.send((channel, bytes)).await,
+                PortEvent::Ended(Some(why)) => {
+                    to_client.send((channel + 1, Bytes::from(why))).await
+                }
                 PortEvent::Ended(None) => Ok(()),
             };
         };
         connections.spawn_local(pod.clone().forward_port(port, input, emit));
     }
-    drop(out);
-    let mut forward_input = std::pin::pin!(forward_input(read, inputs, pings));
+    drop(to_client);
+    let mut forward_input = std::pin::pin!(forward_input(read, to_pod_by_channel, pings));
     tokio::select! {
         biased;
         result = &mut forward_input => return result,
-        result = send_output(write, &ports, messages, pending_pings) => result?,
+        result = send_output(write, &ports, outgoing_messages, pending_pings) => result?,
     }
     // If the client does not close the connection in time, the server closes it.
     timeout(CLOSE_TIMEOUT, forward_input)
@@ -49,31 +52,37 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod, ports: Vec<u16>) -> io::
         .unwrap_or(Ok(()))
 }
 
+/// Forwards the client's messages to the pod. The first byte of each message is the number of a channel.
 async fn forward_input(
     read: ReadHalf<BoxStream>,
-    inputs: BTreeMap<u8, mpsc::Sender<Bytes>>,
+    to_pod_by_channel: BTreeMap<u8, mpsc::Sender<Bytes>>,
     pings: mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
     let mut reader = Reader::new(read);
     let mut channel = None;
     while let Some(incoming) = reader.next().await? {
-        let (mut bytes, begins) = match incoming {
-            Incoming::Piece { bytes, begins, .. } => (bytes, begins),
+        let (mut bytes, is_first) = match incoming {
+            Incoming::Piece {
+                bytes, is_first, ..
+            } => (bytes, is_first),
             Incoming::Ping(ping) => {
                 // If the queue is full, a pong is about to be sent anyway.
                 let _ = pings.try_send(ping);
                 continue;
             }
         };
-        if begins {
+        if is_first {
             channel = None;
         }
         if bytes.is_empty() {
             continue;
         }
         let channel = *channel.get_or_insert_with(|| bytes.get_u8());
-        if let Some(input) = inputs.get(&channel).filter(|_| !bytes.is_empty()) {
-            // The pod may have closed the connection.
+        if let Some(input) = to_pod_by_channel
+            .get(&channel)
+            .filter(|_| !bytes.is_empty())
+        {
+            // Sending fails if the pod has closed the connection. The data is then dropped.
             let _ = input.send(bytes).await;
         }
     }
@@ -83,7 +92,7 @@ async fn forward_input(
 async fn send_output(
     write: WriteHalf<BoxStream>,
     ports: &[u16],
-    mut messages: mpsc::Receiver<(u8, Bytes)>,
+    mut outgoing_messages: mpsc::Receiver<(u8, Bytes)>,
     mut pings: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
     let mut writer = Writer::new(write);
@@ -99,7 +108,7 @@ async fn send_output(
             biased;
             Some(ping) = pings.recv() => writer.pong(&ping).await?,
             _ = heartbeat.tick() => writer.pong(b"").await?,
-            message = messages.recv() => match message {
+            message = outgoing_messages.recv() => match message {
                 Some((channel, bytes)) => writer.send_on(channel, &bytes).await?,
                 // All connections have ended.
                 None => return writer.close().await,

@@ -8,33 +8,42 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{PIECES_MAX, Pod, PortEvent};
+use super::{PortEvent, QUEUED_PIECES_MAX, TargetPod};
 use crate::env::network::BoxStream;
 use crate::http::budget::Reservation;
 use crate::http::spdy::{self, Frame};
 
-/// Connections that one client may have at once.
+/// The most connections that one client may have at once.
 const CONNECTIONS_MAX: usize = 256;
 
-/// A frame to a client.
+/// A frame to send to the client.
 enum OutgoingFrame {
+    /// Accepts the stream with this id.
     Reply(u32),
+    /// Refuses the stream with this id.
     Refuse(u32),
+    /// Answers the ping with this id.
     Pong(u32),
-    Data(u32, Bytes, bool),
+    /// Data for the stream with this id.
+    Data(u32, Bytes),
+    /// The last data for the stream with this id. This frame closes the stream.
+    LastData(u32, Bytes),
 }
 
-async fn write_spdy(
+async fn write_frames(
     stream: WriteHalf<BoxStream>,
-    mut out: mpsc::Receiver<OutgoingFrame>,
+    mut frames: mpsc::Receiver<OutgoingFrame>,
 ) -> io::Result<()> {
     let mut writer = spdy::Writer::new(stream);
-    while let Some(out) = out.recv().await {
-        match out {
+    while let Some(frame) = frames.recv().await {
+        match frame {
             OutgoingFrame::Reply(stream) => writer.reply(stream).await?,
             OutgoingFrame::Refuse(stream) => writer.refuse(stream).await?,
             OutgoingFrame::Pong(id) => writer.pong(id).await?,
-            OutgoingFrame::Data(stream, bytes, ends) => writer.data(stream, &bytes, ends).await?,
+            OutgoingFrame::Data(stream, bytes) => writer.send_data(stream, &bytes, false).await?,
+            OutgoingFrame::LastData(stream, bytes) => {
+                writer.send_data(stream, &bytes, true).await?
+            }
         }
     }
     Ok(())
@@ -42,36 +51,38 @@ async fn write_spdy(
 
 /// Two streams of a client that belong together: one for errors, one for data.
 #[derive(Default)]
-struct Pair {
+struct StreamPair {
+    /// The id of the error stream.
     error: Option<u32>,
+    /// The id of the data stream, and the data that the client sends on that stream.
     data: Option<(u32, mpsc::Receiver<Bytes>)>,
 }
 
-pub(super) async fn serve(stream: BoxStream, pod: &Pod) -> io::Result<()> {
+pub(super) async fn serve(stream: BoxStream, pod: &TargetPod) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
-    let (out, frames) = mpsc::channel(PIECES_MAX);
+    let (to_client, frames) = mpsc::channel(QUEUED_PIECES_MAX);
     let forwarder = Forwarder {
         pod,
-        out,
-        pairs: BTreeMap::new(),
+        to_client,
+        incomplete_pairs: BTreeMap::new(),
         inputs: BTreeMap::new(),
         connections: JoinSet::new(),
     };
     tokio::select! {
         biased;
         result = forwarder.forward_input(read) => result,
-        result = write_spdy(write, frames) => result,
+        result = write_frames(write, frames) => result,
     }
 }
 
 /// The streams and connections that one client has opened.
 struct Forwarder<'a> {
-    pod: &'a Pod,
-    out: mpsc::Sender<OutgoingFrame>,
-    /// Streams that still wait for the other stream of their pair, by the client's id of the connection. Such a stream
-    /// can already hold data, so it counts as a forwarded connection.
-    pairs: BTreeMap<String, (Pair, Reservation)>,
-    /// Where the data of each stream goes.
+    pod: &'a TargetPod,
+    to_client: mpsc::Sender<OutgoingFrame>,
+    /// Streams that still wait for the other stream of their pair, by the header `requestid`, which identifies the
+    /// connection. Such a stream can already hold data, so it counts as a forwarded connection.
+    incomplete_pairs: BTreeMap<String, (StreamPair, Reservation)>,
+    /// The channel to the pod for each data stream, by stream id.
     inputs: BTreeMap<u32, mpsc::Sender<Bytes>>,
     /// The forwarding tasks. They are aborted when the client disconnects.
     connections: JoinSet<()>,
@@ -81,6 +92,7 @@ impl Forwarder<'_> {
     async fn forward_input(mut self, stream: ReadHalf<BoxStream>) -> io::Result<()> {
         let mut reader = spdy::Reader::new(stream);
         while let Some(frame) = reader.next().await? {
+            // Remove the tasks that have finished.
             while self.connections.try_join_next().is_some() {}
             match frame {
                 Frame::Open { stream, headers } => {
@@ -90,13 +102,13 @@ impl Forwarder<'_> {
                 Frame::Data {
                     stream,
                     bytes,
-                    ends,
+                    is_last,
                 } => {
                     if let Some(input) = self.inputs.get(&stream).filter(|_| !bytes.is_empty()) {
-                        // The pod may have closed the connection.
+                        // Sending fails if the pod has closed the connection. The data is then dropped.
                         let _ = input.send(bytes).await;
                     }
-                    if ends {
+                    if is_last {
                         self.inputs.remove(&stream);
                     }
                 }
@@ -109,8 +121,8 @@ impl Forwarder<'_> {
         Ok(())
     }
 
-    async fn emit(&self, out: OutgoingFrame) -> io::Result<()> {
-        let result = self.out.send(out).await;
+    async fn emit(&self, frame: OutgoingFrame) -> io::Result<()> {
+        let result = self.to_client.send(frame).await;
         result.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
@@ -118,52 +130,54 @@ impl Forwarder<'_> {
     fn open(&mut self, stream: u32, headers: &BTreeMap<String, String>) -> OutgoingFrame {
         let header = |name: &str| headers.get(name).map(String::as_str);
         let port = header("port").and_then(|port| port.parse::<u16>().ok());
-        let is_below_limit = self.connections.len() + self.pairs.len() < CONNECTIONS_MAX;
+        let is_below_limit = self.connections.len() + self.incomplete_pairs.len() < CONNECTIONS_MAX;
         let Some(port) = port.filter(|_| is_below_limit) else {
             return OutgoingFrame::Refuse(stream);
         };
         let is_error = header("streamtype") == Some("error");
-        // Very old clients send no `requestid`. They open the data stream directly after the error stream.
+        // Very old clients send no `requestid`. They open the data stream directly after the error stream, and a
+        // client's stream ids grow in steps of 2.
         let implied_id = if is_error {
             stream
         } else {
             stream.wrapping_sub(2)
         };
         let id = header("requestid").map_or_else(|| implied_id.to_string(), str::to_owned);
-        let (mut pair, reservation) = match self.pairs.remove(&id) {
+        let (mut pair, reservation) = match self.incomplete_pairs.remove(&id) {
             Some(waiting) => waiting,
-            None => match self.pod.context.answers.hold_forwarded() {
-                Ok(reservation) => (Pair::default(), reservation),
+            None => match self.pod.context.budget.hold_forwarded_port() {
+                Ok(reservation) => (StreamPair::default(), reservation),
                 Err(_) => return OutgoingFrame::Refuse(stream),
             },
         };
         if is_error {
             pair.error = Some(stream);
         } else {
-            let (sender, input) = mpsc::channel(PIECES_MAX);
+            let (sender, input) = mpsc::channel(QUEUED_PIECES_MAX);
             self.inputs.insert(stream, sender);
             pair.data = Some((stream, input));
         }
         match pair {
-            Pair {
-                error: Some(error),
-                data: Some((data, input)),
-            } => self.connect(port, error, data, input),
-            incomplete => drop(self.pairs.insert(id, (incomplete, reservation))),
+            StreamPair {
+                error: Some(error_id),
+                data: Some((data_id, input)),
+            } => self.connect(port, error_id, data_id, input),
+            incomplete => drop(self.incomplete_pairs.insert(id, (incomplete, reservation))),
         }
         OutgoingFrame::Reply(stream)
     }
 
-    fn connect(&mut self, port: u16, error: u32, data: u32, input: mpsc::Receiver<Bytes>) {
-        let out = self.out.clone();
+    fn connect(&mut self, port: u16, error_id: u32, data_id: u32, input: mpsc::Receiver<Bytes>) {
+        let to_client = self.to_client.clone();
         let emit = async move |event| {
             // An error means that the client has disconnected, which ends all connections.
             let _ = match event {
-                PortEvent::Data(bytes) => out.send(OutgoingFrame::Data(data, bytes, false)).await,
+                PortEvent::Data(bytes) => to_client.send(OutgoingFrame::Data(data_id, bytes)).await,
                 PortEvent::Ended(why) => {
                     let why = Bytes::from(why.unwrap_or_default());
-                    let _ = out.send(OutgoingFrame::Data(error, why, true)).await;
-                    out.send(OutgoingFrame::Data(data, Bytes::new(), true))
+                    let _ = to_client.send(OutgoingFrame::LastData(error_id, why)).await;
+                    to_client
+                        .send(OutgoingFrame::LastData(data_id, Bytes::new()))
                         .await
                 }
             };

@@ -7,12 +7,13 @@ use hyper::body::Incoming;
 
 /// Pages with more bytes than this are forwarded without rewriting their links.
 const PAGE_BYTES_MAX: usize = 1 << 20;
-/// A page keeps its links if rewriting would give it more bytes than this. A link of 8 bytes may get a prefix of 2 KB.
+/// A page is forwarded unchanged if the rewritten page would have more bytes than this. Pages can grow a lot, because a
+/// link of 8 bytes may get a prefix of 2 KB.
 const REWRITTEN_BYTES_MAX: usize = 4 * PAGE_BYTES_MAX;
-/// Attributes with links.
-const ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
+/// The HTML attributes whose value is a link.
+const LINK_ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
 
-/// Reads a page up to the size limit. The flag says whether the page is complete.
+/// Reads a page up to the size limit. The returned flag is true if the whole page was read.
 pub(super) async fn read_page(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
     let mut page = BytesMut::new();
     while page.len() <= PAGE_BYTES_MAX {
@@ -35,15 +36,16 @@ pub(super) fn rewrite_link(link: &str, prefix: &str) -> String {
     }
 }
 
-/// Changes the links of a page that begin with a slash.
+/// Adds `prefix` to each link in the page that begins with a single slash.
 pub(super) fn rewrite_page(page: &[u8], prefix: &str) -> Bytes {
     let mut rewritten = Vec::with_capacity(page.len() + 1_024);
     let mut copied_until = 0;
     for index in 2..page.len() {
-        let is_link = page[index] == b'/'
+        // Look for `="/` or `='/`, where `index` is the position of the slash.
+        let is_quoted_path = page[index] == b'/'
             && matches!(page[index - 1], b'"' | b'\'')
             && page[index - 2] == b'=';
-        if !is_link
+        if !is_quoted_path
             || page.get(index + 1) == Some(&b'/')
             || !ends_with_link_attribute(&page[..index - 2])
         {
@@ -63,13 +65,13 @@ pub(super) fn rewrite_page(page: &[u8], prefix: &str) -> Bytes {
 }
 
 /// Whether a text ends with the name of an attribute that has a link.
-fn ends_with_link_attribute(before: &[u8]) -> bool {
-    let name = before.rsplit(|byte| !byte.is_ascii_alphabetic()).next();
+fn ends_with_link_attribute(text: &[u8]) -> bool {
+    let name = text.rsplit(|byte| !byte.is_ascii_alphabetic()).next();
     let name = name.unwrap_or_default();
-    let start = before.len() - name.len();
-    let is_whole_word = start > 0 && before[start - 1].is_ascii_whitespace();
+    let start = text.len() - name.len();
+    let is_whole_word = start > 0 && text[start - 1].is_ascii_whitespace();
     is_whole_word
-        && ATTRIBUTES
+        && LINK_ATTRIBUTES
             .iter()
             .any(|attribute| name.eq_ignore_ascii_case(attribute.as_bytes()))
 }

@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use crate::actors::api::ports::{Backend, find, items, number, open, service_endpoint};
+use crate::actors::api::ports::{
+    Backend, array_items, open_stream_message, port_number, read_object, service_endpoint,
+};
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::http::route::ResourcePath;
 use crate::resource::Status;
@@ -14,7 +16,8 @@ const DEFAULT_PORT: u16 = 80;
 /// An HTTP server in a pod.
 #[derive(Debug)]
 pub(super) struct Server {
-    pub(super) open: OpenStream,
+    /// The message that opens a stream to the server's port.
+    pub(super) open_message: OpenStream,
     pub(super) has_tls: bool,
 }
 
@@ -44,42 +47,44 @@ impl<'a> ProxyName<'a> {
 }
 
 impl Server {
-    /// Finds the named pod, or one of the pods behind a Service. `seed` selects among a Service's pods.
+    /// Finds the named pod, or one of the pods behind a Service. `seed` is an arbitrary number that selects one of a
+    /// Service's pods.
     pub(super) fn find(view: &View, path: &ResourcePath, seed: usize) -> Result<Self, Status> {
         let text = path.name.as_deref().unwrap_or_default();
         let namespace = path.namespace.as_deref().unwrap_or_default();
-        let target = ProxyName::parse(text);
-        let target =
-            target.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
+        let proxy_name = ProxyName::parse(text);
+        let proxy_name =
+            proxy_name.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
         let kind = path.kind.row();
-        let open = if kind.plural == "services" {
-            match service_endpoint(view, namespace, target.name, target.port, seed)? {
-                Backend::Pod(open) => open,
+        let open_message = if kind.plural == "services" {
+            match service_endpoint(view, namespace, proxy_name.name, proxy_name.port, seed)? {
+                Backend::Pod(open_message) => open_message,
                 Backend::Address(_) => {
-                    let why = format!("the endpoints of service {:?} are no pods", target.name);
+                    let why = format!("the endpoints of service {:?} are no pods", proxy_name.name);
                     return Err(Status::unavailable(why));
                 }
             }
         } else {
-            let pod = find(view, &kind, namespace, target.name)?;
-            let port = port_of_pod(&pod, target.port)?;
-            open(&pod, StreamTarget::Port(port))?
+            let pod = read_object(view, &kind, namespace, proxy_name.name)?;
+            let port = port_of_pod(&pod, proxy_name.port)?;
+            open_stream_message(&pod, StreamTarget::Port(port))?
         };
         Ok(Self {
-            open,
-            has_tls: target.has_tls,
+            open_message,
+            has_tls: proxy_name.has_tls,
         })
     }
 }
 
+/// Resolves `requested`, which is a port's number or name. An empty text selects the pod's first port.
 fn port_of_pod(pod: &Value, requested: &str) -> Result<u16, Status> {
     if let Ok(port) = requested.parse() {
         return Ok(port);
     }
-    let containers = items(&pod["spec"]["containers"]).iter();
-    let mut ports = containers.flat_map(|container| items(&container["ports"]));
+    let containers = array_items(&pod["spec"]["containers"]).iter();
+    let mut ports = containers.flat_map(|container| array_items(&container["ports"]));
     let port = ports.find(|port| requested.is_empty() || port["name"] == requested);
-    match port.and_then(|port| number(&port["containerPort"])) {
+    match port.and_then(|port| port_number(&port["containerPort"])) {
         Some(port) => Ok(port),
         None if requested.is_empty() => Ok(DEFAULT_PORT),
         None => Err(Status::bad_request(format!(

@@ -7,20 +7,34 @@
 
 use std::ffi::OsString;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use super::fields::{BLOCK_BYTES, invalid_data, number, until_nul};
-use super::pax::{self, Extended};
+use super::pax::{self, ExtendedHeader};
 use super::sparse::{self, Segment};
 
 /// The maximum size of a long name or an extended header. Linux allows 4 KiB for a path and 64 KiB for an attribute.
 const EXTENDED_BYTES_MAX: u64 = 1 << 20;
 
+/// The byte ranges of a header's numeric fields, and of its link target.
+const MODE_FIELD: Range<usize> = 100..108;
+const UID_FIELD: Range<usize> = 108..116;
+const GID_FIELD: Range<usize> = 116..124;
+const SIZE_FIELD: Range<usize> = 124..136;
+const MTIME_FIELD: Range<usize> = 136..148;
+const LINK_FIELD: Range<usize> = 157..257;
+const MAJOR_FIELD: Range<usize> = 329..337;
+const MINOR_FIELD: Range<usize> = 337..345;
+const SPARSE_SIZE_FIELD: Range<usize> = 483..495;
+
 /// A tar archive. Its `Read` implementation returns the content of the current entry.
 pub(crate) struct Archive<R> {
     from: R,
+    /// The number of unread bytes in the current entry's content.
     content_left: u64,
+    /// The number of zeros that follow the current entry's content.
     padding: u64,
 }
 
@@ -28,17 +42,18 @@ pub(crate) struct Archive<R> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub path: PathBuf,
-    pub kind: Kind,
+    pub kind: EntryKind,
     pub mode: u32,
     pub uid: u64,
     pub gid: u64,
-    /// Seconds since 1970, and nanoseconds.
+    /// The modification time, as seconds since 1970 and nanoseconds.
     pub modified: (i64, u32),
+    /// The extended attributes, as (name, value).
     pub attributes: Vec<(OsString, Vec<u8>)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum EntryKind {
     /// A regular file. Its content follows the header.
     File,
     /// A sparse file. The archive holds only the `segments`, in order. The rest of the file, up to `size`, is zeros.
@@ -51,6 +66,7 @@ pub(crate) enum Kind {
     /// A hard link to an earlier entry, given by its path in the archive.
     HardLink(PathBuf),
     Fifo,
+    /// A device, with its major and minor number.
     CharacterDevice(u32, u32),
     BlockDevice(u32, u32),
 }
@@ -60,7 +76,7 @@ pub(crate) enum Kind {
 struct Overrides {
     path: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
-    extended: Extended,
+    extended: ExtendedHeader,
 }
 
 impl<R: Read> Archive<R> {
@@ -81,11 +97,12 @@ impl<R: Read> Archive<R> {
                 return Ok(None);
             };
             let header = Header(&block);
-            self.begin_content(header.number(124..136)?)?;
-            match header.kind() {
-                b'L' => overrides.path = Some(until_nul(&self.extended_content()?).to_vec()),
-                b'K' => overrides.link = Some(until_nul(&self.extended_content()?).to_vec()),
-                b'x' => overrides.extended = pax::parse(&self.extended_content()?)?,
+            self.begin_content(header.number(SIZE_FIELD)?)?;
+            match header.type_flag() {
+                // `L` and `K` are GNU's long path and long link target. `x` is an extended header of pax.
+                b'L' => overrides.path = Some(until_nul(&self.read_extension()?).to_vec()),
+                b'K' => overrides.link = Some(until_nul(&self.read_extension()?).to_vec()),
+                b'x' => overrides.extended = pax::parse(&self.read_extension()?)?,
                 b'g' => {} // ignore a global header; in practice it holds a commit id from `git archive`
                 _ => return self.parse_entry(&header, overrides).map(Some),
             }
@@ -107,7 +124,7 @@ impl<R: Read> Archive<R> {
         (self.content_left, self.padding) = (0, 0);
         let skipped = io::copy(&mut (&mut self.from).take(rest), &mut io::sink())?;
         if skipped < rest {
-            return Err(truncated());
+            return Err(truncated_error());
         }
         Ok(())
     }
@@ -120,7 +137,7 @@ impl<R: Read> Archive<R> {
         while bytes_read < BLOCK_BYTES {
             match self.from.read(&mut block[bytes_read..])? {
                 0 if bytes_read == 0 => return Ok(None),
-                0 => return Err(truncated()),
+                0 => return Err(truncated_error()),
                 length => bytes_read += length,
             }
         }
@@ -135,7 +152,7 @@ impl<R: Read> Archive<R> {
         Ok(Some(block))
     }
 
-    fn extended_content(&mut self) -> io::Result<Vec<u8>> {
+    fn read_extension(&mut self) -> io::Result<Vec<u8>> {
         if self.content_left > EXTENDED_BYTES_MAX {
             return Err(invalid_data(format!(
                 "a name or attribute is too long: {} bytes",
@@ -156,18 +173,21 @@ impl<R: Read> Archive<R> {
         let path = extended.path.or(path).unwrap_or_else(|| header.path());
         let link = || {
             let link = extended.link.or(link);
-            bytes_to_path(link.unwrap_or_else(|| until_nul(&header.0[157..257]).to_vec()))
+            bytes_to_path(link.unwrap_or_else(|| until_nul(&header.0[LINK_FIELD]).to_vec()))
         };
-        let device =
-            || Ok::<_, io::Error>((header.number_32(329..337)?, header.number_32(337..345)?));
-        let kind = match header.kind() {
-            b'1' => Kind::HardLink(link()),
-            b'2' => Kind::Symlink(link()),
-            b'3' => device().map(|(major, minor)| Kind::CharacterDevice(major, minor))?,
-            b'4' => device().map(|(major, minor)| Kind::BlockDevice(major, minor))?,
-            b'5' => Kind::Directory,
-            b'6' => Kind::Fifo,
-            b'\0' if path.ends_with(b"/") => Kind::Directory, // version 7 has no type flag for directories
+        let device = || -> io::Result<(u32, u32)> {
+            let major = header.number_32(MAJOR_FIELD)?;
+            Ok((major, header.number_32(MINOR_FIELD)?))
+        };
+        let kind = match header.type_flag() {
+            b'1' => EntryKind::HardLink(link()),
+            b'2' => EntryKind::Symlink(link()),
+            b'3' => device().map(|(major, minor)| EntryKind::CharacterDevice(major, minor))?,
+            b'4' => device().map(|(major, minor)| EntryKind::BlockDevice(major, minor))?,
+            b'5' => EntryKind::Directory,
+            b'6' => EntryKind::Fifo,
+            b'\0' if path.ends_with(b"/") => EntryKind::Directory, // version 7 has no type flag for directories
+            // `S` is GNU's sparse file. The other three mean a regular file.
             b'\0' | b'0' | b'7' | b'S' => {
                 self.begin_content(extended.size.unwrap_or(self.content_left))?;
                 self.file_kind(header, extended.sparse)?
@@ -179,36 +199,36 @@ impl<R: Read> Archive<R> {
                 )));
             }
         };
-        if !matches!(kind, Kind::File | Kind::Sparse { .. }) {
+        if !matches!(kind, EntryKind::File | EntryKind::Sparse { .. }) {
             (self.content_left, self.padding) = (0, 0); // such entries may declare a size, but have no content
         }
         Ok(Entry {
             path: bytes_to_path(path),
             kind,
-            mode: header.number_32(100..108)? & 0o7777,
-            uid: extended.uid.map_or_else(|| header.number(108..116), Ok)?,
-            gid: extended.gid.map_or_else(|| header.number(116..124), Ok)?,
+            mode: header.number_32(MODE_FIELD)? & 0o7777,
+            uid: extended.uid.map_or_else(|| header.number(UID_FIELD), Ok)?,
+            gid: extended.gid.map_or_else(|| header.number(GID_FIELD), Ok)?,
             // A time before 1970 is treated as 1970.
             modified: extended
                 .modified
-                .unwrap_or_else(|| (header.number(136..148).unwrap_or(0) as i64, 0)),
+                .unwrap_or_else(|| (header.number(MTIME_FIELD).unwrap_or(0) as i64, 0)),
             attributes: extended.attributes,
         })
     }
 
-    fn file_kind(&mut self, header: &Header, sparse: pax::Sparse) -> io::Result<Kind> {
-        let (size, segments) = if header.kind() == b'S' {
-            let size = header.number(483..495)?;
+    fn file_kind(&mut self, header: &Header, sparse: pax::Sparse) -> io::Result<EntryKind> {
+        let (size, segments) = if header.type_flag() == b'S' {
+            let size = header.number(SPARSE_SIZE_FIELD)?;
             (size, sparse::read_gnu(header.0, &mut self.from)?)
         } else {
             match sparse {
-                pax::Sparse::No => return Ok(Kind::File),
+                pax::Sparse::No => return Ok(EntryKind::File),
                 pax::Sparse::InHeader { size, segments } => (size, segments),
                 pax::Sparse::InContent { size } => (size, sparse::read_from_content(self)?),
             }
         };
         sparse::check(size, &segments, self.content_left)?;
-        Ok(Kind::Sparse { size, segments })
+        Ok(EntryKind::Sparse { size, segments })
     }
 }
 
@@ -220,16 +240,16 @@ impl<R: Read> Read for Archive<R> {
         if length_max == 0 {
             return Ok(0);
         }
-        let read = self.from.read(&mut into[..length_max])?;
-        if read == 0 {
-            return Err(truncated());
+        let bytes_read = self.from.read(&mut into[..length_max])?;
+        if bytes_read == 0 {
+            return Err(truncated_error());
         }
-        self.content_left -= read as u64;
-        Ok(read)
+        self.content_left -= bytes_read as u64;
+        Ok(bytes_read)
     }
 }
 
-fn truncated() -> io::Error {
+fn truncated_error() -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
         "the archive ends in the middle of an entry",
@@ -240,11 +260,11 @@ fn bytes_to_path(bytes: Vec<u8>) -> PathBuf {
     PathBuf::from(OsString::from_vec(bytes))
 }
 
-/// A header's block; the byte ranges are those of POSIX `pax`, "ustar Interchange Format".
+/// The 512-byte header of an entry. POSIX defines its fields in the manual of `pax`, "ustar Interchange Format".
 struct Header<'a>(&'a [u8; BLOCK_BYTES]);
 
 impl Header<'_> {
-    fn kind(&self) -> u8 {
+    fn type_flag(&self) -> u8 {
         self.0[156]
     }
 
@@ -258,11 +278,11 @@ impl Header<'_> {
         [prefix, b"/", name].concat()
     }
 
-    fn number(&self, range: std::ops::Range<usize>) -> io::Result<u64> {
+    fn number(&self, range: Range<usize>) -> io::Result<u64> {
         number(&self.0[range])
     }
 
-    fn number_32(&self, range: std::ops::Range<usize>) -> io::Result<u32> {
+    fn number_32(&self, range: Range<usize>) -> io::Result<u32> {
         u32::try_from(self.number(range)?)
             .map_err(|_| invalid_data("a mode or device number does not fit in 32 bits"))
     }

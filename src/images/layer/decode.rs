@@ -3,26 +3,29 @@
 
 use std::io::{self, BufRead, Cursor, Read};
 
-const GZIP: &[u8] = &[0x1f, 0x8b];
-const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 /// The maximum window size of a zstd stream, as a power of two (32 MiB). The decoder needs as much memory as the window.
 /// Image builders use smaller windows. Only `zstd --ultra` and `zstd --long` use larger ones.
 const ZSTD_WINDOW_LOG_MAX: u32 = 25;
 
-/// The content of a gzip, zstd or plain stream.
+/// Returns a reader for the uncompressed content of a gzip, zstd or uncompressed stream.
 pub(crate) fn decode<'a, R: BufRead + 'a>(mut from: R) -> io::Result<Box<dyn Read + 'a>> {
     let mut magic = [0; 4];
-    let mut read = 0;
-    while read < magic.len() {
-        match from.read(&mut magic[read..])? {
+    let mut bytes_read = 0;
+    while bytes_read < magic.len() {
+        match from.read(&mut magic[bytes_read..])? {
             0 => break,
-            length => read += length,
+            length => bytes_read += length,
         }
     }
-    let stream = Cursor::new(magic).take(read as u64).chain(from);
+    // The decoder needs the magic bytes too, so put them in front of the rest of the stream.
+    let stream = Cursor::new(magic).take(bytes_read as u64).chain(from);
     Ok(match &magic {
-        magic if magic.starts_with(GZIP) => Box::new(flate2::bufread::MultiGzDecoder::new(stream)),
-        magic if magic.starts_with(ZSTD) => {
+        magic if magic.starts_with(GZIP_MAGIC) => {
+            Box::new(flate2::bufread::MultiGzDecoder::new(stream))
+        }
+        magic if magic.starts_with(ZSTD_MAGIC) => {
             let mut decoder = zstd::stream::read::Decoder::with_buffer(stream)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
             Box::new(decoder)
@@ -33,7 +36,7 @@ pub(crate) fn decode<'a, R: BufRead + 'a>(mut from: R) -> io::Result<Box<dyn Rea
 
 /// Whether a stream with this beginning is compressed.
 pub(crate) fn is_compressed(magic: &[u8]) -> bool {
-    magic.starts_with(GZIP) || magic.starts_with(ZSTD)
+    magic.starts_with(GZIP_MAGIC) || magic.starts_with(ZSTD_MAGIC)
 }
 
 #[cfg(test)]
@@ -52,9 +55,9 @@ mod tests {
         let text = b"of several members or frames ".repeat(50);
         let gzip = || {
             let mut encoder = flate2::read::GzEncoder::new(&text[..], flate2::Compression::fast());
-            let mut packed = Vec::new();
-            encoder.read_to_end(&mut packed).unwrap();
-            packed
+            let mut compressed = Vec::new();
+            encoder.read_to_end(&mut compressed).unwrap();
+            compressed
         };
         let zstd = || zstd::encode_all(&text[..], 1).unwrap();
         assert_eq!(decoded(&text).unwrap(), text);

@@ -16,15 +16,16 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
 /// empty field is 0.
 pub(super) fn number(field: &[u8]) -> io::Result<u64> {
     let not_a_number = || invalid_data("a header has an invalid number");
+    // The highest bit marks the binary form, which is big-endian.
     if field[0] & 0x80 != 0 {
-        let first = u64::from(field[0] & 0x7f);
+        let first_byte = u64::from(field[0] & 0x7f);
         let append_byte = |value: u64, byte: &u8| {
-            let fits = value < 1 << 56;
-            fits.then_some(value << 8 | u64::from(*byte))
+            let has_room_for_byte = value < 1 << 56;
+            has_room_for_byte.then_some(value << 8 | u64::from(*byte))
         };
         return field[1..]
             .iter()
-            .try_fold(first, append_byte)
+            .try_fold(first_byte, append_byte)
             .ok_or_else(not_a_number);
     }
     let text = std::str::from_utf8(until_nul(field))

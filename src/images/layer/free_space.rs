@@ -8,7 +8,7 @@ use rustix::fs::{StatVfs, fstatvfs};
 
 use super::LayerError;
 
-/// One in this many of the disk's bytes and inodes must stay free (1 %).
+/// The disk's size divided by this number must stay free, which is 1 %. The same holds for its inodes.
 const RESERVE_DIVISOR: u64 = 100;
 /// How much may be written before the free space is read again.
 const UNCHECKED_BYTES_MAX: u64 = 16 << 20;
@@ -17,9 +17,9 @@ const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 
 /// The free space of a disk.
 pub(crate) struct FreeSpace {
-    /// `None` if nothing has to stay free.
+    /// A directory on the disk to check. `None` turns the checks off.
     directory: Option<File>,
-    free: u64,
+    free_bytes: u64,
     unchecked_bytes: u64,
 }
 
@@ -32,28 +32,29 @@ impl FreeSpace {
         })?;
         let mut space = Self {
             directory: Some(directory),
-            free: 0,
+            free_bytes: 0,
             unchecked_bytes: 0,
         };
         space.check()?;
         Ok(space)
     }
 
-    /// Performs no checks, for writers that may fill the disk. A write then fails when the disk is full.
+    /// Returns a `FreeSpace` that performs no checks, for writers that may fill the disk. A write then fails when the
+    /// disk is full.
     pub fn unlimited() -> Self {
         Self {
             directory: None,
-            free: u64::MAX,
+            free_bytes: u64::MAX,
             unchecked_bytes: 0,
         }
     }
 
     /// How many bytes could be written when the free space was last read.
-    pub fn free(&self) -> u64 {
-        self.free
+    pub fn free_bytes(&self) -> u64 {
+        self.free_bytes
     }
 
-    /// Counts a file that is about to be written, or a piece of one.
+    /// Records that a file, or a piece of one, is about to be written. Fails if a check finds too little free space.
     pub fn consume(&mut self, bytes: u64) -> Result<(), LayerError> {
         self.unchecked_bytes += bytes + FILE_OVERHEAD_BYTES;
         if self.unchecked_bytes >= UNCHECKED_BYTES_MAX {
@@ -70,10 +71,10 @@ impl FreeSpace {
         let disk = fstatvfs(directory).map_err(|error| {
             LayerError::Disk(format!("cannot ask how much of the disk is free: {error}"))
         })?;
-        self.free = usable_bytes(&disk);
+        self.free_bytes = usable_bytes(&disk);
         // Some file systems create inodes on demand and report a total of 0.
         let has_free_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / RESERVE_DIVISOR;
-        match (self.free, has_free_inodes) {
+        match (self.free_bytes, has_free_inodes) {
             (0, _) => Err(LayerError::Full(format!(
                 "less than 1 in {RESERVE_DIVISOR} bytes of the disk is free"
             ))),

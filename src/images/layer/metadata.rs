@@ -23,7 +23,7 @@ pub(super) fn set_metadata(entry: &Entry, file: impl AsFd) -> rustix::io::Result
 }
 
 pub(super) fn set_time(file: impl AsFd, modified: (i64, u32)) -> rustix::io::Result<()> {
-    futimens(file, &times(modified))
+    futimens(file, &to_timestamps(modified))
 }
 
 /// Converts an entry's user and group ids to the kernel's 32-bit ids. Refuses `u32::MAX`, which `chown` treats as "do
@@ -42,24 +42,25 @@ pub(super) fn owner(entry: &Entry) -> rustix::io::Result<(Uid, Gid)> {
 /// the build machine's SELinux labels and the attributes that control overlayfs.
 fn set_attributes(
     entry: &Entry,
-    set: impl Fn(&OsStr, &[u8]) -> rustix::io::Result<()>,
+    set_attribute: impl Fn(&OsStr, &[u8]) -> rustix::io::Result<()>,
 ) -> rustix::io::Result<()> {
     for (name, value) in &entry.attributes {
         let bytes = name.as_bytes();
         let is_user_attribute = bytes.starts_with(b"user.") && !bytes.starts_with(b"user.overlay.");
         if is_user_attribute || bytes.starts_with(b"system.posix_acl_") {
-            match set(name, value) {
-                Err(Errno::NOTSUP) => {} // tmpfs lacks these before Linux 6.6, and they are optional
+            match set_attribute(name, value) {
+                Err(Errno::NOTSUP) => {} // these attributes are optional, and tmpfs lacks them before Linux 6.6
                 other => other?,
             }
         } else if bytes == b"security.capability" {
-            set(name, value)?;
+            set_attribute(name, value)?;
         }
     }
     Ok(())
 }
 
-pub(super) fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
+/// Uses one time as both the access time and the modification time.
+pub(super) fn to_timestamps((seconds, nanoseconds): (i64, u32)) -> Timestamps {
     let time = Timespec {
         tv_sec: seconds,
         tv_nsec: nanoseconds.into(),

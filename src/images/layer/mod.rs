@@ -16,10 +16,10 @@ use std::cell::Cell;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 
-pub(crate) use archive::{Archive, Kind};
+pub(crate) use archive::{Archive, EntryKind};
 pub(crate) use decode::{decode, is_compressed};
 pub(crate) use free_space::FreeSpace;
-pub(crate) use unpack::{DEPTH_MAX, OPAQUE, Unpacked, unpack as unpack_plain};
+pub(crate) use unpack::{DEPTH_MAX, LayerSummary, OPAQUE_ATTRIBUTE, unpack as unpack_uncompressed};
 
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
@@ -39,14 +39,14 @@ pub(crate) enum LayerError {
     /// The disk has too little free space.
     #[error("{0}")]
     Full(String),
-    /// Another error of the disk.
+    /// The disk has failed for another reason.
     #[error("{0}")]
     Disk(String),
 }
 
 impl LayerError {
-    /// Converts an error of reading the stream. [`HashingReader`] reports `StorageFull` if the unpacked layer is larger
-    /// than the free space.
+    /// Converts an error that occurred while reading the stream. [`HashingReader`] reports `StorageFull` if the
+    /// unpacked layer is larger than the free space.
     fn from_read_error(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull => Self::Full(error.to_string()),
@@ -67,40 +67,47 @@ impl From<LayerError> for ImageError {
     }
 }
 
-/// Unpacks an archive, compressed or not, into an empty directory. Reads the stream to its end. Returns the layer's diff
-/// id (the digest of the uncompressed archive) and an [`Unpacked`] summary.
-pub(crate) fn unpack(mut from: impl BufRead, to: &Path) -> Result<(Digest, Unpacked), LayerError> {
+/// Unpacks an archive, compressed or not, into an empty directory. Reads the stream to its end. Returns the layer's
+/// diff id (the digest of the uncompressed archive) and a [`LayerSummary`].
+pub(crate) fn unpack(
+    mut from: impl BufRead,
+    to: &Path,
+) -> Result<(Digest, LayerSummary), LayerError> {
     let space = FreeSpace::of(to)?;
     let compressed_bytes = Cell::new(0);
-    let (digest, unpacked) = {
-        let counted = CountingReader {
+    let (digest, summary) = {
+        let counting_reader = CountingReader {
             from: &mut from,
             bytes: &compressed_bytes,
         };
         let mut decompressed = HashingReader {
-            from: decode::decode(counted).map_err(|error| LayerError::from_read_error(&error))?,
+            from: decode::decode(counting_reader)
+                .map_err(|error| LayerError::from_read_error(&error))?,
             hasher: Hasher::sha256(),
-            free_bytes_left: space.free(),
+            free_bytes_left: space.free_bytes(),
             bytes: 0,
             compressed_bytes: &compressed_bytes,
             ratio_exempt_bytes: RATIO_EXEMPT_BYTES,
         };
-        let unpacked = unpack::unpack(&mut decompressed, to, space, true)?;
+        let has_whiteouts = true;
+        let summary = unpack::unpack(&mut decompressed, to, space, has_whiteouts)?;
         // The archive may be followed by padding, which is part of the hash.
         io::copy(&mut decompressed, &mut io::sink())
             .map_err(|error| LayerError::from_read_error(&error))?;
-        (decompressed.hasher.finish(), unpacked)
+        (decompressed.hasher.finish(), summary)
     };
     io::copy(&mut from, &mut io::sink()).map_err(|error| LayerError::from_read_error(&error))?;
-    Ok((digest, unpacked))
+    Ok((digest, summary))
 }
 
 /// Reads and hashes the decompressed stream. Reading fails when the stream exceeds the free space that the disk had at
-/// the start. The limit is needed because a few compressed bytes can expand to any size.
+/// the start. It also fails if the compression ratio exceeds [`RATIO_MAX`]. These limits are needed because a few
+/// compressed bytes can expand to any size.
 struct HashingReader<'a, R> {
     from: R,
     hasher: Hasher,
     free_bytes_left: u64,
+    /// The number of decompressed bytes read so far.
     bytes: u64,
     compressed_bytes: &'a Cell<u64>,
     /// See [`RATIO_EXEMPT_BYTES`].
@@ -109,9 +116,9 @@ struct HashingReader<'a, R> {
 
 impl<R: Read> Read for HashingReader<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.from.read(into)?;
-        self.hasher.update(&into[..read]);
-        self.bytes += read as u64;
+        let length = self.from.read(into)?;
+        self.hasher.update(&into[..length]);
+        self.bytes += length as u64;
         if self.bytes > self.ratio_exempt_bytes
             && self.bytes / RATIO_MAX > self.compressed_bytes.get()
         {
@@ -120,14 +127,14 @@ impl<R: Read> Read for HashingReader<'_, R> {
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
-        self.free_bytes_left = self
-            .free_bytes_left
-            .checked_sub(read as u64)
-            .ok_or_else(|| {
-                let reason = "the layer unpacks to more than is free on the disk";
-                io::Error::new(io::ErrorKind::StorageFull, reason)
-            })?;
-        Ok(read)
+        self.free_bytes_left =
+            self.free_bytes_left
+                .checked_sub(length as u64)
+                .ok_or_else(|| {
+                    let reason = "the layer unpacks to more than is free on the disk";
+                    io::Error::new(io::ErrorKind::StorageFull, reason)
+                })?;
+        Ok(length)
     }
 }
 
@@ -139,9 +146,9 @@ struct CountingReader<'a, R> {
 
 impl<R: BufRead> Read for CountingReader<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.from.read(into)?;
-        self.bytes.set(self.bytes.get() + read as u64);
-        Ok(read)
+        let length = self.from.read(into)?;
+        self.bytes.set(self.bytes.get() + length as u64);
+        Ok(length)
     }
 }
 

@@ -10,7 +10,7 @@ use super::sparse::{self, Segment};
 
 /// The values of an extended header. They override the values in the ordinary header of the next entry.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Extended {
+pub(super) struct ExtendedHeader {
     pub path: Option<Vec<u8>>,
     pub link: Option<Vec<u8>>,
     pub size: Option<u64>,
@@ -33,28 +33,28 @@ pub(super) enum Sparse {
     InContent { size: u64 },
 }
 
-pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
-    let mut extended = Extended::default();
-    let (mut name, mut size, mut header_segments, mut is_map_in_content) =
+pub(super) fn parse(mut records: &[u8]) -> io::Result<ExtendedHeader> {
+    let mut extended = ExtendedHeader::default();
+    let (mut sparse_name, mut sparse_size, mut header_segments, mut is_list_in_content) =
         (None, None, None, false);
     while !records.is_empty() {
         let (key, value, rest) =
-            record(records).ok_or_else(|| invalid_data("an extended header is malformed"))?;
+            split_record(records).ok_or_else(|| invalid_data("an extended header is malformed"))?;
         records = rest;
         if value.is_empty() && !key.starts_with(b"SCHILY.xattr.") {
             continue; // an empty value cancels a value of a global header, but global headers are ignored
         }
         match key {
             b"path" => extended.path = Some(value.to_vec()),
-            b"GNU.sparse.name" => name = Some(value.to_vec()),
+            b"GNU.sparse.name" => sparse_name = Some(value.to_vec()),
             b"linkpath" => extended.link = Some(value.to_vec()),
             b"size" => extended.size = Some(decimal(value)?),
             b"uid" => extended.uid = Some(decimal(value)?),
             b"gid" => extended.gid = Some(decimal(value)?),
-            b"mtime" => extended.modified = Some(time(value)?),
-            b"GNU.sparse.size" | b"GNU.sparse.realsize" => size = Some(decimal(value)?),
+            b"mtime" => extended.modified = Some(parse_time(value)?),
+            b"GNU.sparse.size" | b"GNU.sparse.realsize" => sparse_size = Some(decimal(value)?),
             b"GNU.sparse.map" => header_segments = Some(sparse::parse_segments(value)?),
-            b"GNU.sparse.major" => is_map_in_content = value == b"1",
+            b"GNU.sparse.major" => is_list_in_content = value == b"1",
             b"GNU.sparse.offset" => {
                 return Err(invalid_data(
                     "a sparse file in GNU's format 0.0; pack it with a newer tar",
@@ -69,8 +69,8 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
             }
         }
     }
-    extended.path = name.or(extended.path); // for a sparse file, `path` is only a placeholder
-    extended.sparse = match (size, header_segments, is_map_in_content) {
+    extended.path = sparse_name.or(extended.path); // for a sparse file, `path` is only a placeholder
+    extended.sparse = match (sparse_size, header_segments, is_list_in_content) {
         (Some(size), Some(segments), _) => Sparse::InHeader { size, segments },
         (Some(size), None, true) => Sparse::InContent { size },
         _ => Sparse::No,
@@ -79,27 +79,30 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
 }
 
 /// Returns the first record's key and value, and the remaining records.
-fn record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    let space = records.iter().position(|byte| *byte == b' ')?;
-    let length: usize = std::str::from_utf8(&records[..space]).ok()?.parse().ok()?;
+fn split_record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let space_index = records.iter().position(|byte| *byte == b' ')?;
+    let length: usize = std::str::from_utf8(&records[..space_index])
+        .ok()?
+        .parse()
+        .ok()?;
     let (record, rest) = records.split_at_checked(length)?;
-    let record = record.get(space + 1..)?.strip_suffix(b"\n")?;
-    let equals = record.iter().position(|byte| *byte == b'=')?;
-    Some((&record[..equals], &record[equals + 1..], rest))
+    let record = record.get(space_index + 1..)?.strip_suffix(b"\n")?;
+    let equals_index = record.iter().position(|byte| *byte == b'=')?;
+    Some((&record[..equals_index], &record[equals_index + 1..], rest))
 }
 
 /// Parses a time like `1700000000.123456789` into seconds and nanoseconds. A time before 1970 is treated as 1970.
-fn time(text: &[u8]) -> io::Result<(i64, u32)> {
+fn parse_time(text: &[u8]) -> io::Result<(i64, u32)> {
     if text.starts_with(b"-") {
         return Ok((0, 0));
     }
-    let point = text
+    let dot_index = text
         .iter()
         .position(|byte| *byte == b'.')
         .unwrap_or(text.len());
-    let seconds = i64::try_from(decimal(&text[..point])?)
+    let seconds = i64::try_from(decimal(&text[..dot_index])?)
         .map_err(|_| invalid_data("a time does not fit in 63 bits"))?;
-    let mut digits: Vec<u8> = text.iter().skip(point + 1).copied().take(9).collect();
+    let mut digits: Vec<u8> = text.iter().skip(dot_index + 1).copied().take(9).collect();
     digits.resize(9, b'0');
     Ok((seconds, decimal(&digits)? as u32))
 }
@@ -111,10 +114,11 @@ mod tests {
     fn header(records: &[(&str, &[u8])]) -> Vec<u8> {
         let mut header = Vec::new();
         for (key, value) in records {
-            let rest = key.len() + value.len() + 3;
+            // A record's length includes a space, `=`, a line feed, and the digits of the length itself.
+            let without_digits = key.len() + value.len() + 3;
             let length = (1..10)
-                .map(|digits| rest + digits)
-                .find(|length| length.to_string().len() + rest == *length);
+                .map(|digits| without_digits + digits)
+                .find(|length| length.to_string().len() + without_digits == *length);
             header.extend(format!("{} {key}=", length.unwrap()).into_bytes());
             header.extend(*value);
             header.push(b'\n');

@@ -7,7 +7,7 @@ use super::fields::{BLOCK_BYTES, decimal, invalid_data, number};
 
 /// The maximum number of segments in one file. A file with more segments must be packed as a regular file.
 const SEGMENTS_MAX: usize = 1 << 16;
-/// The length of the longest line: a 64-bit decimal number and a line feed.
+/// The maximum length of a line in a list of segments: a 64-bit decimal number and a line feed.
 const LINE_BYTES_MAX: usize = 21;
 
 /// Where a piece of data lies in its file, in bytes.
@@ -17,19 +17,20 @@ pub(crate) struct Segment {
     pub length: u64,
 }
 
-/// Checks that the segments are in order, lie within `size`, and add up to the `content` bytes in the archive.
-pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result<()> {
-    let (mut end, mut total_length) = (0_u64, 0_u64);
+/// Checks that the segments are in order, lie within `size`, and add up to `content_bytes`, the length of the entry in
+/// the archive.
+pub(super) fn check(size: u64, segments: &[Segment], content_bytes: u64) -> io::Result<()> {
+    let (mut previous_end, mut total_length) = (0_u64, 0_u64);
     for Segment { offset, length } in segments {
-        let next = offset
+        let segment_end = offset
             .checked_add(*length)
-            .filter(|next| *offset >= end && *next <= size);
-        end = next.ok_or_else(|| {
+            .filter(|segment_end| *offset >= previous_end && *segment_end <= size);
+        previous_end = segment_end.ok_or_else(|| {
             invalid_data("a sparse file's segments overlap or extend past its end")
         })?;
         total_length += length; // cannot exceed `size`, because the segments do not overlap
     }
-    if total_length != content {
+    if total_length != content_bytes {
         return Err(invalid_data(
             "a sparse file's segments do not add up to the length of its content",
         ));
@@ -37,7 +38,9 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
     Ok(())
 }
 
-/// Reads the segments in GNU's own format. The header holds up to 4 segments, and each following block up to 21.
+/// Reads the segments in GNU's own format. The header holds up to 4 segments, and each following block up to 21. A
+/// segment has 24 bytes: 12 for its offset and 12 for its length. The byte after the segments says whether another
+/// block follows.
 pub(super) fn read_gnu(
     header: &[u8; BLOCK_BYTES],
     mut from: impl Read,

@@ -11,41 +11,41 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::*;
-use crate::testing::{Mounted, Tar, describe_tree, run};
+use crate::testing::{Tar, TempMount, describe_tree, run};
 
 impl Tar {
-    fn unpack(&self, to: &Path) -> Result<Unpacked, LayerError> {
+    fn unpack(&self, to: &Path) -> Result<LayerSummary, LayerError> {
         fs::create_dir_all(to).unwrap();
-        let (digest, unpacked) = super::unpack(&self.0[..], to)?;
+        let (digest, summary) = super::unpack(&self.0[..], to)?;
         assert_eq!(digest, Digest::of(&self.0));
-        Ok(unpacked)
+        Ok(summary)
     }
 }
 
 /// Creates one file of every kind that a root file system may contain.
 fn create_sample_files(root: &Path) {
-    let long = "long-name-".repeat(20);
+    let long_name = "long-name-".repeat(20);
     fs::create_dir_all(root.join("usr/bin")).unwrap();
-    fs::create_dir_all(root.join(&long).join(&long)).unwrap();
-    fs::write(root.join(&long).join(&long).join("ä\nb"), "deep").unwrap();
+    fs::create_dir_all(root.join(&long_name).join(&long_name)).unwrap();
+    fs::write(root.join(&long_name).join(&long_name).join("ä\nb"), "deep").unwrap();
     fs::write(root.join("usr/bin/sudo"), vec![7; 300_000]).unwrap();
     fs::write(root.join("usr/bin/ping"), "ping").unwrap();
     fs::write(root.join("empty"), "").unwrap();
     fs::hard_link(root.join("usr/bin/sudo"), root.join("usr/bin/sudoedit")).unwrap();
     symlink("usr/bin", root.join("bin")).unwrap();
-    symlink(format!("/{long}"), root.join("dangling")).unwrap();
-    let shell = "chown 1000:70000 empty; chmod 4755 usr/bin/sudo; chmod 1777 usr; chown -h 5:6 bin; mkfifo fifo; \
+    symlink(format!("/{long_name}"), root.join("dangling")).unwrap();
+    let script = "chown 1000:70000 empty; chmod 4755 usr/bin/sudo; chmod 1777 usr; chown -h 5:6 bin; mkfifo fifo; \
         mknod null c 1 3; mknod disk b 8 1; setcap cap_net_raw+ep usr/bin/ping; setfattr -n user.note -v 'a b' empty; \
         truncate -s 5M sparse; echo middle | dd of=sparse bs=1M seek=2 conv=notrunc status=none; \
         touch -h -d '2001-02-03 04:05:06' bin usr/bin usr .";
-    run(Command::new("sh").args(["-ec", shell]).current_dir(root));
+    run(Command::new("sh").args(["-ec", script]).current_dir(root));
 }
 
 #[test]
 fn files_are_restored_from_every_format_of_gnu_tar() {
-    let tree = TempDir::new().unwrap();
-    create_sample_files(tree.path());
-    let before = describe_tree(tree.path());
+    let source_dir = TempDir::new().unwrap();
+    create_sample_files(source_dir.path());
+    let before = describe_tree(source_dir.path());
     assert!(before.len() > 15, "{before:?}");
     for format in [
         &["--format=pax", "--xattrs", "--xattrs-include=*"][..],
@@ -67,25 +67,25 @@ fn files_are_restored_from_every_format_of_gnu_tar() {
             .arg(&archive)
             .args(format)
             .arg("-C")
-            .arg(tree.path())
+            .arg(source_dir.path())
             .arg("."));
         let content = to.path().join("fs");
         fs::create_dir(&content).unwrap();
         let file = io::BufReader::new(File::open(&archive).unwrap());
-        let (digest, unpacked) =
+        let (digest, summary) =
             super::unpack(file, &content).unwrap_or_else(|error| panic!("{format:?}: {error}"));
         assert_eq!(digest, Digest::of(&fs::read(&archive).unwrap()));
-        assert!(unpacked.undescribed.is_empty(), "{unpacked:?}");
+        assert!(summary.undescribed.is_empty(), "{summary:?}");
         let after = describe_tree(&content);
         for (path, expected) in &before {
             let (mut expected, mut actual) = (expected.clone(), after[path].clone());
             if !format.contains(&"--xattrs") {
-                // This format has no attributes and no fractions of a second.
+                // This format has no attributes and no fractions of a second, so remove both from the descriptions.
                 for text in [&mut expected, &mut actual] {
                     let words = text.split(' ').map(|word| {
                         let time = word
                             .split_once('.')
-                            .filter(|(whole, _)| whole.parse::<u64>().is_ok());
+                            .filter(|(before_dot, _)| before_dot.parse::<u64>().is_ok());
                         time.map_or(word, |(seconds, _)| seconds)
                     });
                     *text = words
@@ -158,7 +158,7 @@ fn no_entry_is_written_outside_the_layer() {
         "a",
         "an absolute link must resolve inside the layer"
     );
-    for links in [
+    for hard_link_archive in [
         Tar::default().hard_link("stolen", &format!("{outside_name}/secret")),
         Tar::default()
             .symlink("up", outside_name)
@@ -166,7 +166,7 @@ fn no_entry_is_written_outside_the_layer() {
         Tar::default().hard_link("stolen", "../outside/secret"),
     ] {
         fs::remove_dir_all(&layer).unwrap();
-        let error = links.unpack(&layer).unwrap_err();
+        let error = hard_link_archive.unpack(&layer).unwrap_err();
         assert!(matches!(error, LayerError::Broken(_)), "{error:?}");
         assert!(!layer.join("stolen").exists());
     }
@@ -177,13 +177,13 @@ fn no_entry_is_written_outside_the_layer() {
 #[test]
 fn random_archives_write_nothing_outside_the_layer() {
     const ARCHIVES: u64 = 400;
-    let temporary = TempDir::new().unwrap();
-    let outside = temporary.path().join("outside");
+    let temp_dir = TempDir::new().unwrap();
+    let outside = temp_dir.path().join("outside");
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("a"), "secret").unwrap();
     let before = describe_tree(&outside);
-    let absolute = outside.to_str().unwrap();
-    let parts = [
+    let outside_name = outside.to_str().unwrap();
+    let names = [
         "a",
         "b",
         "c/a",
@@ -193,26 +193,26 @@ fn random_archives_write_nothing_outside_the_layer() {
         "../../b",
         ".wh.a",
         ".wh..wh..opq",
-        absolute,
+        outside_name,
     ];
-    let (mut state, mut unpacked_count) = (7_u64, 0);
+    let (mut random_state, mut unpacked_count) = (7_u64, 0);
     let mut random = |limit: usize| {
-        state = state
+        random_state = random_state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        (state >> 33) as usize % limit
+        (random_state >> 33) as usize % limit
     };
     for index in 0..ARCHIVES {
         let mut archive = Tar::default();
         for _ in 0..8 {
             // Paths that lead out of the layer are refused at once, so most paths start inside it.
-            let path = format!("{}/{}", parts[random(3)], parts[random(parts.len())]);
+            let path = format!("{}/{}", names[random(3)], names[random(names.len())]);
             let path = if random(2) == 0 {
-                parts[random(3)].to_owned()
+                names[random(3)].to_owned()
             } else {
                 path
             };
-            let link = parts[random(parts.len())];
+            let link = names[random(names.len())];
             archive = match random(5) {
                 0 => archive.directory(&path),
                 1 | 2 => archive.symlink(&path, link),
@@ -220,7 +220,7 @@ fn random_archives_write_nothing_outside_the_layer() {
                 _ => archive.file(&path, "x"),
             };
         }
-        let layer = temporary.path().join("layer");
+        let layer = temp_dir.path().join("layer");
         match archive.unpack(&layer) {
             Ok(_) => unpacked_count += 1,
             Err(LayerError::Broken(_)) => {}
@@ -228,7 +228,7 @@ fn random_archives_write_nothing_outside_the_layer() {
         }
         fs::remove_dir_all(&layer).unwrap();
         assert_eq!(
-            fs::read_dir(temporary.path()).unwrap().count(),
+            fs::read_dir(temp_dir.path()).unwrap().count(),
             1,
             "archive {index}"
         );
@@ -248,7 +248,7 @@ fn random_archives_write_nothing_outside_the_layer() {
 #[test]
 fn the_later_of_two_entries_wins_and_setuid_is_kept() {
     let to = TempDir::new().unwrap();
-    let unpacked = Tar::default()
+    let summary = Tar::default()
         .file("a", "old")
         .file("a", "newer")
         .directory("b")
@@ -258,13 +258,14 @@ fn the_later_of_two_entries_wins_and_setuid_is_kept() {
         .directory("d")
         .file("d/e", "e")
         .unpack(to.path());
-    assert!(unpacked.unwrap().undescribed.contains(Path::new("")));
+    assert!(summary.unwrap().undescribed.contains(Path::new("")));
     assert_eq!(fs::read_to_string(to.path().join("a")).unwrap(), "newer");
     assert_eq!(
         fs::read_to_string(to.path().join("b")).unwrap(),
         "a file now"
     );
     assert_eq!(fs::read_to_string(to.path().join("d/e")).unwrap(), "e");
+    // The expected modes, owner and time are those that `Tar` gives every entry.
     let metadata = fs::metadata(to.path().join("a")).unwrap();
     assert_eq!(
         (
@@ -285,7 +286,7 @@ fn the_later_of_two_entries_wins_and_setuid_is_kept() {
 fn whiteouts_hide_only_files_of_lower_layers() {
     let to = TempDir::new().unwrap();
     let (below, above) = (to.path().join("1"), to.path().join("2"));
-    let lower = [
+    let lower_files = [
         "gone",
         "stays",
         "opaque/old",
@@ -293,7 +294,7 @@ fn whiteouts_hide_only_files_of_lower_layers() {
         "again/old",
         "file",
     ];
-    let archive = lower
+    let archive = lower_files
         .iter()
         .fold(Tar::default(), |archive, path| archive.file(path, "below"));
     archive.unpack(&below).unwrap();
@@ -311,7 +312,7 @@ fn whiteouts_hide_only_files_of_lower_layers() {
         .file(".wh..wh.plnk", "")
         .unpack(&above)
         .unwrap();
-    let merged = Mounted::overlay(&[&below, &above]);
+    let merged = TempMount::overlay(&[&below, &above]);
     let found = describe_tree(merged.0.path());
     let found: Vec<_> = found.keys().map(|path| path.to_str().unwrap()).collect();
     assert_eq!(
@@ -328,38 +329,40 @@ fn whiteouts_hide_only_files_of_lower_layers() {
             "stays"
         ]
     );
-    for outside in [".wh...", ".wh..", ".wh."] {
+    // These whiteouts would delete `..`, `.` and an empty name.
+    for whiteout in [".wh...", ".wh..", ".wh."] {
         let error = Tar::default()
             .directory("a")
-            .file(&format!("a/{outside}"), "")
+            .file(&format!("a/{whiteout}"), "")
             .unpack(&to.path().join("3"));
         assert!(
             matches!(error, Err(LayerError::Broken(_))),
-            "{outside}: {error:?}"
+            "{whiteout}: {error:?}"
         );
     }
 }
 
 #[test]
 fn a_layer_cannot_fill_the_disk() {
-    let disk = Mounted::new("tmpfs", "size=16m,nr_inodes=2000");
+    let disk = TempMount::new("tmpfs", "size=16m,nr_inodes=2000");
     let to = |name: &str| disk.0.path().join(name);
-    let mut zeros = Tar::default().file("a", "").0;
+    let mut start = Tar::default().file("a", "").0;
     let mut header = tar::Header::new_gnu();
     header.set_path("bomb").unwrap();
     header.set_size(1 << 40);
     header.set_cksum();
-    zeros.extend(header.as_bytes());
-    let bomb = zeros.chain(io::repeat(0).take(1 << 40));
-    let packed = io::BufReader::new(flate2::read::GzEncoder::new(
+    start.extend(header.as_bytes());
+    let bomb = start.chain(io::repeat(0).take(1 << 40));
+    let compressed = io::BufReader::new(flate2::read::GzEncoder::new(
         bomb,
         flate2::Compression::fast(),
     ));
     fs::create_dir(to("1")).unwrap();
-    let error = super::unpack(packed, &to("1")).unwrap_err();
+    let error = super::unpack(compressed, &to("1")).unwrap_err();
     assert!(matches!(error, LayerError::Full(_)), "{error:?}");
     fs::remove_dir_all(to("1")).unwrap();
 
+    // These files need more inodes than the disk has.
     let files = (0..3000).fold(Tar::default(), |archive, index| {
         archive.file(&index.to_string(), "")
     });
@@ -379,12 +382,12 @@ fn a_layer_cannot_fill_the_disk() {
 fn a_tree_that_would_be_too_deep_to_remove_is_refused() {
     let to = TempDir::new().unwrap();
     // Each link points to the deepest directory so far. The tree gets very deep, although no path in the archive is long.
-    let steps = "d/".repeat(40);
+    let nested_path = "d/".repeat(40);
     let mut archive = Tar::default()
-        .directory(&steps)
-        .symlink("0", steps.trim_end_matches('/'));
+        .directory(&nested_path)
+        .symlink("0", nested_path.trim_end_matches('/'));
     for index in 0..20 {
-        let deeper = format!("{index}/{steps}");
+        let deeper = format!("{index}/{nested_path}");
         archive = archive
             .directory(&deeper)
             .symlink(&(index + 1).to_string(), deeper.trim_end_matches('/'));
@@ -397,7 +400,7 @@ fn a_tree_that_would_be_too_deep_to_remove_is_refused() {
 #[test]
 fn a_link_to_a_directory_in_a_lower_layer_is_followed() {
     let to = TempDir::new().unwrap();
-    let unpacked = Tar::default()
+    let summary = Tar::default()
         .symlink("lib", "usr/lib")
         .file("lib/a", "a")
         .unpack(to.path())
@@ -406,7 +409,7 @@ fn a_link_to_a_directory_in_a_lower_layer_is_followed() {
         fs::read_to_string(to.path().join("usr/lib/a")).unwrap(),
         "a"
     );
-    let undescribed: Vec<_> = unpacked
+    let undescribed: Vec<_> = summary
         .undescribed
         .iter()
         .map(|path| path.to_str().unwrap())
@@ -419,22 +422,22 @@ fn damaged_archive_is_refused() {
     let to = TempDir::new().unwrap();
     let intact = Tar::default().file("a", &"content".repeat(100)).0;
     let truncated = &intact[..700];
-    let mut changed = intact.clone();
-    changed[0] = b'b';
+    let mut corrupted = intact.clone();
+    corrupted[0] = b'b';
     for (text, reason) in [
         (truncated, "middle"),
-        (&changed, "checksum"),
+        (&corrupted, "checksum"),
         (&[b'<'; 600][..], "checksum"),
     ] {
         let error = super::unpack(text, to.path()).unwrap_err();
         assert!(
-            matches!(&error, LayerError::Broken(output) if output.contains(reason)),
+            matches!(&error, LayerError::Broken(message) if message.contains(reason)),
             "{error:?}"
         );
     }
-    let (_, unpacked) = super::unpack(&b""[..], to.path()).unwrap();
+    let (_, summary) = super::unpack(&b""[..], to.path()).unwrap();
     assert_eq!(
-        unpacked.bytes, 0,
+        summary.bytes, 0,
         "an empty stream must unpack as an empty layer"
     );
     assert!(
@@ -449,16 +452,16 @@ fn damaged_archive_is_refused() {
 #[test]
 fn a_decompression_bomb_is_refused() {
     let read = |content: &[u8], ratio_exempt_bytes: u64| {
-        let mut packed = Vec::new();
+        let mut compressed = Vec::new();
         let mut encoder = flate2::read::GzEncoder::new(content, flate2::Compression::fast());
-        encoder.read_to_end(&mut packed).unwrap();
+        encoder.read_to_end(&mut compressed).unwrap();
         let compressed_bytes = Cell::new(0);
-        let counted = CountingReader {
-            from: io::BufReader::with_capacity(100, &*packed),
+        let counting_reader = CountingReader {
+            from: io::BufReader::with_capacity(100, &*compressed),
             bytes: &compressed_bytes,
         };
         let mut decompressed = HashingReader {
-            from: decode(counted).unwrap(),
+            from: decode(counting_reader).unwrap(),
             hasher: Hasher::sha256(),
             free_bytes_left: u64::MAX,
             bytes: 0,
@@ -470,6 +473,7 @@ fn a_decompression_bomb_is_refused() {
     let zeros = vec![0; 10 << 20];
     assert_eq!(read(&zeros, 20 << 20), Ok(10 << 20));
     assert_eq!(read(&zeros, 1 << 20), Err(io::ErrorKind::InvalidData));
-    let words: Vec<u8> = (0..1 << 20).flat_map(|n: u32| n.to_be_bytes()).collect();
-    assert_eq!(read(&words, 1 << 20), Ok(4 << 20));
+    // Consecutive numbers compress poorly.
+    let numbers: Vec<u8> = (0..1 << 20).flat_map(|n: u32| n.to_be_bytes()).collect();
+    assert_eq!(read(&numbers, 1 << 20), Ok(4 << 20));
 }

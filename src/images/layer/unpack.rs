@@ -20,18 +20,18 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::LayerError;
-use super::archive::{Archive, Entry, Kind};
+use super::archive::{Archive, Entry, EntryKind};
 use super::free_space::FreeSpace;
-use super::metadata::{owner, set_metadata, set_time, times};
+use super::metadata::{owner, set_metadata, set_time, to_timestamps};
 use super::sparse::Segment;
 
 /// The attribute that makes a directory opaque. If its value is `y`, overlayfs hides the directory's lower layers.
-pub(crate) const OPAQUE: &str = "trusted.overlay.opaque";
+pub(crate) const OPAQUE_ATTRIBUTE: &str = "trusted.overlay.opaque";
 /// The prefix of a whiteout: the entry `.wh.name` in an archive deletes `name` from the lower layers.
-const WHITEOUT: &[u8] = b".wh.";
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// An entry with this name makes its directory opaque. Other `.wh..wh.` names belong to aufs, and are ignored.
 const WHITEOUT_OPAQUE: &[u8] = b".wh..wh..opq";
-const WHITEOUT_META: &[u8] = b".wh..wh.";
+const AUFS_PREFIX: &[u8] = b".wh..wh.";
 const BUFFER_BYTES: usize = 128 << 10;
 /// The maximum nesting depth of directories. Removing a layer needs one open file for each level.
 pub(crate) const DEPTH_MAX: usize = 256;
@@ -40,9 +40,9 @@ const LINKS_MAX: usize = 40;
 /// The maximum total length of the directory paths that are kept in memory.
 const PATH_LIST_BYTES_MAX: usize = 8 << 20;
 
-/// The size and the undescribed directories of an unpacked layer.
+/// What the store must remember about an unpacked layer.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Unpacked {
+pub(crate) struct LayerSummary {
     /// The total length of all files.
     pub bytes: u64,
     /// Directories that contain entries of the archive, but have no entry of their own. The empty path is the root. They
@@ -57,7 +57,7 @@ struct Directory {
     path: PathBuf,
 }
 
-struct Layer {
+struct LayerWriter {
     root: Rc<OwnedFd>,
     /// Where the layer's directory is on the disk.
     root_path: PathBuf,
@@ -68,10 +68,11 @@ struct Layer {
     has_whiteouts: bool,
     buffer: Vec<u8>,
     /// The modification times of directories. They are set last, because adding a file would change them.
-    modified: Vec<(PathBuf, (i64, u32))>,
-    modified_bytes: usize,
+    directory_times: Vec<(PathBuf, (i64, u32))>,
+    /// The memory used by `directory_times` and by `summary.undescribed`; see [`PATH_LIST_BYTES_MAX`].
+    times_bytes: usize,
     undescribed_bytes: usize,
-    unpacked: Unpacked,
+    summary: LayerSummary,
 }
 
 /// Writes every entry of an archive into an empty directory that no other process uses yet. Set `has_whiteouts` only for
@@ -81,7 +82,7 @@ pub(crate) fn unpack(
     directory: &Path,
     space: FreeSpace,
     has_whiteouts: bool,
-) -> Result<Unpacked, LayerError> {
+) -> Result<LayerSummary, LayerError> {
     let root_fd = open(
         directory,
         OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
@@ -90,32 +91,32 @@ pub(crate) fn unpack(
     let root_fd = root_fd.map_err(|error| errno_error(directory, error))?;
     fchmod(&root_fd, Mode::from(0o755)).map_err(|error| errno_error(directory, error))?;
     let root_path = path_of(&root_fd).map_err(|error| errno_error(directory, error))?;
-    let mut layer = Layer {
+    let mut layer = LayerWriter {
         root: Rc::new(root_fd),
         root_path,
         last_directory: None,
         space,
         has_whiteouts,
         buffer: vec![0; BUFFER_BYTES],
-        modified: Vec::new(),
-        modified_bytes: 0,
+        directory_times: Vec::new(),
+        times_bytes: 0,
         undescribed_bytes: 0,
-        unpacked: Unpacked::default(),
+        summary: LayerSummary::default(),
     };
-    layer.unpacked.undescribed.insert(PathBuf::new());
+    layer.summary.undescribed.insert(PathBuf::new());
     let mut archive = Archive::new(archive);
     while let Some(entry) = archive
         .next()
         .map_err(|error| LayerError::from_read_error(&error))?
     {
-        layer.space.consume(0)?;
+        layer.space.consume(0)?; // even an entry without content needs an inode
         layer.write_entry(&entry, &mut archive)?;
     }
     layer.set_times()?;
-    Ok(layer.unpacked)
+    Ok(layer.summary)
 }
 
-impl Layer {
+impl LayerWriter {
     fn write_entry(
         &mut self,
         entry: &Entry,
@@ -131,28 +132,28 @@ impl Layer {
             .map_err(to_error)?;
         let parent = &directory.fd;
         if self.has_whiteouts
-            && let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT)
+            && let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT_PREFIX)
         {
             return create_whiteout(parent, name, OsStr::from_bytes(deleted)).map_err(to_error);
         }
         match &entry.kind {
-            Kind::File => {
-                let file = self.create(parent, name).map_err(to_error)?;
+            EntryKind::File => {
+                let file = self.create_file(parent, name).map_err(to_error)?;
                 let size = self.copy(archive, &file, &path, u64::MAX)?;
-                self.unpacked.bytes += size;
+                self.summary.bytes += size;
                 set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
                     .map_err(to_error)
             }
-            Kind::Sparse { size, segments } => {
-                let file = self.create(parent, name).map_err(to_error)?;
+            EntryKind::Sparse { size, segments } => {
+                let file = self.create_file(parent, name).map_err(to_error)?;
                 self.copy_segments(archive, &file, &path, *size, segments)?;
                 set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
                     .map_err(to_error)
             }
-            Kind::HardLink(to) => self.link(parent, name, &path, to),
-            Kind::Directory => self
+            EntryKind::HardLink(to) => self.make_hard_link(parent, name, &path, to),
+            EntryKind::Directory => self
                 .make_directory(&directory, name, entry)
                 .map_err(to_error),
             _ => self
@@ -162,7 +163,7 @@ impl Layer {
     }
 
     fn set_root_metadata(&mut self, entry: &Entry) -> Result<(), LayerError> {
-        if entry.kind != Kind::Directory {
+        if entry.kind != EntryKind::Directory {
             return Err(LayerError::Broken(format!(
                 "{} should be a directory",
                 quoted(&entry.path)
@@ -175,7 +176,8 @@ impl Layer {
             .map_err(|error| errno_error(&entry.path, error))
     }
 
-    /// Opens a directory, and creates it and its parents if they are missing. `links` counts the links followed so far.
+    /// Opens a directory, and creates it and its parents if they are missing. `links` counts the symbolic links
+    /// followed so far.
     fn ensure_directory(&mut self, path: &Path, links: usize) -> rustix::io::Result<Rc<Directory>> {
         if let Some((cached_path, directory)) = &self.last_directory
             && cached_path == path
@@ -195,7 +197,7 @@ impl Layer {
                     let target = normalize_in_root(&parent_directory.path.join(target));
                     return self.ensure_directory(&target, links + 1);
                 }
-                self.make_implicit_directory(&parent_directory, name)?;
+                self.make_undescribed_directory(&parent_directory, name)?;
                 self.open(path)?
             }
             other => other?,
@@ -205,32 +207,29 @@ impl Layer {
         Ok(directory)
     }
 
-    fn make_implicit_directory(
+    fn make_undescribed_directory(
         &mut self,
         parent_directory: &Directory,
         name: &OsStr,
     ) -> rustix::io::Result<()> {
-        let make = || mkdirat(&parent_directory.fd, name, Mode::from(0o755));
+        let parent = &parent_directory.fd;
+        let make = || mkdirat(parent, name, Mode::from(0o755));
         match make() {
-            Err(Errno::EXIST) if is_whiteout(&parent_directory.fd, name)? => {
-                unlinkat(&parent_directory.fd, name, AtFlags::empty())?;
+            Err(Errno::EXIST) if is_whiteout(parent, name)? => {
+                unlinkat(parent, name, AtFlags::empty())?;
                 make()?;
-                make_opaque(&parent_directory.fd, name)?;
+                make_opaque(parent, name)?;
             }
             other => other?,
         }
-        chmodat(
-            &parent_directory.fd,
-            name,
-            Mode::from(0o755),
-            AtFlags::empty(),
-        )?; // `mkdirat` applies the umask, so set the mode again
+        // `mkdirat` applies the umask, so set the mode again.
+        chmodat(parent, name, Mode::from(0o755), AtFlags::empty())?;
         let path = parent_directory.path.join(name);
         self.undescribed_bytes += path.as_os_str().len();
         if self.undescribed_bytes > PATH_LIST_BYTES_MAX {
             return Err(Errno::TOOBIG);
         }
-        self.unpacked.undescribed.insert(path);
+        self.summary.undescribed.insert(path);
         Ok(())
     }
 
@@ -253,7 +252,7 @@ impl Layer {
         Ok(Directory { fd, path })
     }
 
-    fn create(&mut self, parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<File> {
+    fn create_file(&mut self, parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<File> {
         let flags =
             OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         let create = || openat(parent, name, flags, Mode::from(0o600));
@@ -280,7 +279,7 @@ impl Layer {
             .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
     }
 
-    /// Copies content, at most `length` bytes of it.
+    /// Copies at most `length` bytes of an entry's content. Returns the number of bytes copied.
     fn copy(
         &mut self,
         from: &mut impl Read,
@@ -290,15 +289,15 @@ impl Layer {
     ) -> Result<u64, LayerError> {
         let (mut from, mut copied) = (from.take(length), 0);
         loop {
-            let read = match from.read(&mut self.buffer) {
+            let bytes_read = match from.read(&mut self.buffer) {
                 Ok(0) => return Ok(copied),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 other => other.map_err(|error| LayerError::from_read_error(&error))?,
             };
-            self.space.consume(read as u64)?;
-            to.write_all(&self.buffer[..read])
+            self.space.consume(bytes_read as u64)?;
+            to.write_all(&self.buffer[..bytes_read])
                 .map_err(|error| write_error(path, &error))?;
-            copied += read as u64;
+            copied += bytes_read as u64;
         }
     }
 
@@ -310,8 +309,8 @@ impl Layer {
         size: u64,
         segments: &[Segment],
     ) -> Result<(), LayerError> {
-        // A sparse file must fit in full size, because a copy of it may have no holes.
-        if size > self.space.free() {
+        // The disk must have room for a sparse file's full size, because a later copy of the file may have no holes.
+        if size > self.space.free_bytes() {
             return Err(LayerError::Full(format!(
                 "{} is a sparse file with a full size of {size} bytes",
                 quoted(path)
@@ -320,12 +319,12 @@ impl Layer {
         let to_error = |error| write_error(path, &error);
         for Segment { offset, length } in segments {
             to.seek(SeekFrom::Start(*offset)).map_err(to_error)?;
-            self.unpacked.bytes += self.copy(from, to, path, *length)?;
+            self.summary.bytes += self.copy(from, to, path, *length)?;
         }
         to.set_len(size).map_err(to_error)
     }
 
-    fn link(
+    fn make_hard_link(
         &mut self,
         parent: &OwnedFd,
         name: &OsStr,
@@ -336,7 +335,7 @@ impl Layer {
         if to == path {
             return Ok(());
         }
-        // The kernel returns EPERM for a hard link to a directory, even to root.
+        // The kernel returns EPERM for a hard link to a directory, even if the caller is root.
         let to_error = |error| match error {
             Errno::PERM => errno_error(path, Errno::ISDIR),
             error => errno_error(path, error),
@@ -392,15 +391,15 @@ impl Layer {
 
     /// Records that the archive has its own entry for this directory.
     fn record_described(&mut self, path: &Path, modified: (i64, u32)) -> rustix::io::Result<()> {
-        if self.unpacked.undescribed.remove(path) {
+        if self.summary.undescribed.remove(path) {
             self.undescribed_bytes = self
                 .undescribed_bytes
                 .saturating_sub(path.as_os_str().len());
         }
-        self.modified_bytes += path.as_os_str().len() + size_of::<(PathBuf, (i64, u32))>();
-        self.modified.push((path.to_owned(), modified));
-        if self.modified_bytes > PATH_LIST_BYTES_MAX {
-            // Sets the times of all directories now, to bound the memory. Directories that get more files later will
+        self.times_bytes += path.as_os_str().len() + size_of::<(PathBuf, (i64, u32))>();
+        self.directory_times.push((path.to_owned(), modified));
+        if self.times_bytes > PATH_LIST_BYTES_MAX {
+            // Set the times of all directories now, to bound the memory. Directories that get more files later will
             // have a wrong time.
             return self.set_times_of_directories();
         }
@@ -413,12 +412,12 @@ impl Layer {
     }
 
     fn set_times_of_directories(&mut self) -> rustix::io::Result<()> {
-        self.modified_bytes = 0;
-        for (path, modified) in std::mem::take(&mut self.modified) {
+        self.times_bytes = 0;
+        for (path, modified) in std::mem::take(&mut self.directory_times) {
             match self.open(&path) {
                 // A later entry has replaced the directory.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
-                directory => futimens(&directory?.fd, &times(modified))?,
+                directory => futimens(&directory?.fd, &to_timestamps(modified))?,
             }
         }
         Ok(())
@@ -430,14 +429,16 @@ impl Layer {
         name: &OsStr,
         entry: &Entry,
     ) -> rustix::io::Result<()> {
-        let node = |kind, major, minor| {
+        let mknod = |kind, major, minor| {
             mknodat(parent, name, kind, Mode::from(0o600), makedev(major, minor))
         };
         let make = || match &entry.kind {
-            Kind::Symlink(to) => symlinkat(to.as_os_str(), parent, name),
-            Kind::CharacterDevice(major, minor) => node(FileType::CharacterDevice, *major, *minor),
-            Kind::BlockDevice(major, minor) => node(FileType::BlockDevice, *major, *minor),
-            _ => node(FileType::Fifo, 0, 0),
+            EntryKind::Symlink(to) => symlinkat(to.as_os_str(), parent, name),
+            EntryKind::CharacterDevice(major, minor) => {
+                mknod(FileType::CharacterDevice, *major, *minor)
+            }
+            EntryKind::BlockDevice(major, minor) => mknod(FileType::BlockDevice, *major, *minor),
+            _ => mknod(FileType::Fifo, 0, 0),
         };
         match make() {
             Err(Errno::EXIST) => self.remove(parent, name).and_then(|()| make())?,
@@ -451,13 +452,13 @@ impl Layer {
             Some(gid),
             AtFlags::SYMLINK_NOFOLLOW,
         )?;
-        if !matches!(entry.kind, Kind::Symlink(_)) {
+        if !matches!(entry.kind, EntryKind::Symlink(_)) {
             chmodat(parent, name, Mode::from(entry.mode), AtFlags::empty())?;
         }
         rustix::fs::utimensat(
             parent,
             name,
-            &times(entry.modified),
+            &to_timestamps(entry.modified),
             AtFlags::SYMLINK_NOFOLLOW,
         )
     }
@@ -465,26 +466,26 @@ impl Layer {
 
 /// Removes `.` and `..` from a link's target. As in a container, `..` at the root stays at the root.
 fn normalize_in_root(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::new();
+    let mut normalized = PathBuf::new();
     for part in path.components() {
         match part {
-            Component::Normal(name) => clean.push(name),
+            Component::Normal(name) => normalized.push(name),
             Component::ParentDir => {
-                clean.pop();
+                normalized.pop();
             }
             _ => {}
         }
     }
-    clean
+    normalized
 }
 
 /// Returns an entry's path relative to the layer's root, without `.` and `..`. Fails if the path leaves the layer.
 fn normalize_or_reject(path: &Path) -> Result<PathBuf, LayerError> {
-    let mut clean = PathBuf::new();
+    let mut normalized = PathBuf::new();
     for part in path.components() {
         match part {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir if !clean.pop() => {
+            Component::Normal(name) => normalized.push(name),
+            Component::ParentDir if !normalized.pop() => {
                 return Err(LayerError::Broken(format!(
                     "the path {} leads out of the layer",
                     quoted(path)
@@ -493,7 +494,7 @@ fn normalize_or_reject(path: &Path) -> Result<PathBuf, LayerError> {
             _ => {}
         }
     }
-    Ok(clean)
+    Ok(normalized)
 }
 
 /// Where an open directory is on the disk.
@@ -515,9 +516,9 @@ fn link_target(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<Option<Path
 /// Creates a whiteout. It hides files of the lower layers only, never those of this layer.
 fn create_whiteout(parent: &OwnedFd, name: &OsStr, deleted: &OsStr) -> rustix::io::Result<()> {
     if name.as_bytes() == WHITEOUT_OPAQUE {
-        return fsetxattr(parent, OPAQUE, b"y", XattrFlags::empty());
+        return fsetxattr(parent, OPAQUE_ATTRIBUTE, b"y", XattrFlags::empty());
     }
-    if name.as_bytes().starts_with(WHITEOUT_META) {
+    if name.as_bytes().starts_with(AUFS_PREFIX) {
         return Ok(());
     }
     if matches!(deleted.as_bytes(), b"" | b"." | b"..") {
@@ -538,7 +539,7 @@ fn open_directory(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd>
 fn make_opaque(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<()> {
     fsetxattr(
         open_directory(parent, name)?,
-        OPAQUE,
+        OPAQUE_ATTRIBUTE,
         b"y",
         XattrFlags::empty(),
     )

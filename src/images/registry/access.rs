@@ -11,18 +11,18 @@ use reqwest::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Response, Url};
 use serde::Deserialize;
 
-use super::{body, failure};
+use super::{read_body, response_error};
 use crate::ImageError;
 use crate::credentials::Login;
 
-/// Largest answer of a token server. Some clouds' tokens have several kB.
+/// The maximum size of a token server's answer. The tokens of some clouds are several kB long.
 const TOKEN_BYTES_MAX: usize = 256 << 10;
 
 /// The state of authentication to a registry: the current login, and the `Authorization` header obtained with it.
-pub(super) struct Access {
+pub(super) struct AuthState {
     /// The logins that were not tried yet, in reverse order. `None` means anonymous access.
     untried_logins: Vec<Option<Login>>,
-    current: Option<Login>,
+    current_login: Option<Login>,
     /// The header that is sent with every request. `generation` increases each time the header is renewed.
     authorization: Option<HeaderValue>,
     generation: u64,
@@ -30,7 +30,8 @@ pub(super) struct Access {
     challenge: Option<Challenge>,
     /// Whether the registry has accepted `authorization` before. If so, a refusal means that the token has expired.
     was_accepted: bool,
-    refusal: Option<ImageError>,
+    /// The first error for refused credentials. It is reported when no login is left.
+    first_refusal: Option<ImageError>,
 }
 
 /// The authentication scheme that a registry asks for in `WWW-Authenticate`.
@@ -43,20 +44,20 @@ enum Challenge {
     },
 }
 
-impl Access {
+impl AuthState {
     pub fn new(logins: Vec<Login>) -> Self {
         let mut untried_logins: Vec<_> = std::iter::once(None)
             .chain(logins.into_iter().rev().map(Some))
             .collect();
-        let current = untried_logins.pop().flatten();
+        let current_login = untried_logins.pop().flatten();
         Self {
             untried_logins,
-            current,
+            current_login,
             authorization: None,
             generation: 0,
             challenge: None,
             was_accepted: false,
-            refusal: None,
+            first_refusal: None,
         }
     }
 
@@ -82,7 +83,7 @@ impl Access {
         if sent_generation != self.generation {
             return Ok(()); // another refused request has already renewed the authorization
         }
-        self.challenge = challenge(response).or(self.challenge.take());
+        self.challenge = challenge_of(response).or(self.challenge.take());
         let challenge = self.challenge.clone();
         if self.authorization.is_some() && !self.was_accepted {
             self.next_login(response)?;
@@ -90,16 +91,16 @@ impl Access {
         self.was_accepted = false;
         loop {
             let result = match &challenge {
-                Some(Challenge::Basic) => basic(self.current.as_ref()),
+                Some(Challenge::Basic) => authorization_from_login(self.current_login.as_ref()),
                 Some(Challenge::Bearer { realm, service }) => {
                     let scope = format!("repository:{repository}:pull");
                     let token_request = TokenRequest {
                         realm,
                         service: service.as_deref(),
                         scope: &scope,
-                        from: response.url(),
+                        registry_url: response.url(),
                     };
-                    let token = token_request.token(http, self.current.as_ref());
+                    let token = token_request.fetch_token(http, self.current_login.as_ref());
                     match tokio::time::timeout(timeout, token).await {
                         Ok(token) => token.map(Some),
                         Err(_) => Err(ImageError::Unavailable(format!(
@@ -118,7 +119,7 @@ impl Access {
                 }
                 Ok(None) => self.next_login(response)?,
                 Err(error @ ImageError::Unauthorized(_)) => {
-                    self.refusal.get_or_insert(error);
+                    self.first_refusal.get_or_insert(error);
                     self.next_login(response)?;
                 }
                 Err(error) => return Err(error),
@@ -135,17 +136,17 @@ impl Access {
                  or `docker login {host}`)"
             );
             return Err(self
-                .refusal
+                .first_refusal
                 .clone()
                 .unwrap_or(ImageError::Unauthorized(reason)));
         };
-        self.current = next;
+        self.current_login = next;
         Ok(())
     }
 }
 
 /// Reads the challenge from a response. If the registry offers both Bearer and Basic, chooses Bearer.
-fn challenge(response: &Response) -> Option<Challenge> {
+fn challenge_of(response: &Response) -> Option<Challenge> {
     let headers = response.headers().get_all(WWW_AUTHENTICATE).iter();
     let texts = headers.filter_map(|header| header.to_str().ok());
     let challenges = texts.flat_map(|text| {
@@ -182,19 +183,20 @@ fn read_challenge(challenge: &ChallengeRef) -> Option<Challenge> {
         })
 }
 
-fn basic(login: Option<&Login>) -> Result<Option<HeaderValue>, ImageError> {
+/// Builds the `Authorization` header directly from a login. Returns `None` if that needs a token server.
+fn authorization_from_login(login: Option<&Login>) -> Result<Option<HeaderValue>, ImageError> {
     match login {
-        Some(Login::Password { user, password }) => header(&format!(
+        Some(Login::Password { user, password }) => sensitive_header(&format!(
             "Basic {}",
             STANDARD.encode(format!("{user}:{password}"))
         ))
         .map(Some),
-        Some(Login::Token(token)) => header(&format!("Bearer {token}")).map(Some),
+        Some(Login::Token(token)) => sensitive_header(&format!("Bearer {token}")).map(Some),
         Some(Login::Identity(_)) | None => Ok(None),
     }
 }
 
-fn header(text: &str) -> Result<HeaderValue, ImageError> {
+fn sensitive_header(text: &str) -> Result<HeaderValue, ImageError> {
     let header = HeaderValue::from_str(text);
     let mut header = header.map_err(|_| {
         ImageError::Unauthorized(
@@ -207,11 +209,12 @@ fn header(text: &str) -> Result<HeaderValue, ImageError> {
 
 /// A request to the token server that a registry has named.
 struct TokenRequest<'a> {
+    /// The URL of the token server.
     realm: &'a str,
     service: Option<&'a str>,
     scope: &'a str,
     /// The URL of the request that was refused.
-    from: &'a Url,
+    registry_url: &'a Url,
 }
 
 #[derive(Deserialize)]
@@ -223,13 +226,14 @@ struct Token {
 }
 
 impl TokenRequest<'_> {
-    async fn token(
+    /// Fetches a token, and returns it as an `Authorization` header.
+    async fn fetch_token(
         &self,
         http: &reqwest::Client,
         login: Option<&Login>,
     ) -> Result<HeaderValue, ImageError> {
         if let Some(Login::Token(token)) = login {
-            return header(&format!("Bearer {token}"));
+            return sensitive_header(&format!("Bearer {token}"));
         }
         let malformed = || {
             ImageError::Unavailable(format!(
@@ -241,7 +245,7 @@ impl TokenRequest<'_> {
         // An HTTPS registry must name an HTTPS token server, even if no password is sent. The server's answer is sent to
         // the registry as a token. So a hostile registry could otherwise read from a server on the node's loopback, or
         // from the cloud's metadata service.
-        if url.scheme() != "https" && self.from.scheme() == "https" {
+        if url.scheme() != "https" && self.registry_url.scheme() == "https" {
             let reason =
                 format!("the registry names the unencrypted token server {url}; that is refused");
             return Err(ImageError::Unauthorized(reason));
@@ -267,16 +271,16 @@ impl TokenRequest<'_> {
                 .extend_pairs(service)
                 .append_pair("scope", self.scope);
             let request = http.get(url);
-            match basic(login)? {
+            match authorization_from_login(login)? {
                 Some(password) => request.header(AUTHORIZATION, password),
                 None => request,
             }
         };
         let response = request.send().await.map_err(super::transport_error)?;
         if !response.status().is_success() {
-            return Err(failure(response, "a token").await);
+            return Err(response_error(response, "a token").await);
         }
-        let token = body(response, TOKEN_BYTES_MAX).await?;
+        let token = read_body(response, TOKEN_BYTES_MAX).await?;
         let token: Token = serde_json::from_slice(&token).map_err(|error| {
             ImageError::Unavailable(format!(
                 "the token server {} did not return a token: {error}",
@@ -288,7 +292,7 @@ impl TokenRequest<'_> {
         } else {
             token.token
         };
-        header(&format!("Bearer {value}"))
+        sensitive_header(&format!("Bearer {value}"))
     }
 }
 
@@ -300,14 +304,17 @@ mod tests {
     #[tokio::test]
     async fn a_tls_registry_cannot_name_a_token_server_without_tls() {
         let http = Source::origin("a.example").client(Duration::from_secs(1));
-        let from: Url = "https://a.example/v2/".parse().unwrap();
+        let registry_url: Url = "https://a.example/v2/".parse().unwrap();
         let token_request = TokenRequest {
             realm: "http://127.0.0.1:1/token",
             service: None,
             scope: "repository:a:pull",
-            from: &from,
+            registry_url: &registry_url,
         };
-        let error = token_request.token(&http.unwrap(), None).await.unwrap_err();
+        let error = token_request
+            .fetch_token(&http.unwrap(), None)
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains("unencrypted"), "{error}");
     }
 }

@@ -14,81 +14,81 @@ use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 
 /// The maximum number of chunks buffered between download and unpacking. More would use memory without saving time.
-const PIECES_MAX: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;
 /// A download counts as stalled if fewer than this many bytes arrive within `Timeouts::stall`.
-const PROGRESS_BYTES: usize = 16 << 10;
+const PROGRESS_BYTES_MIN: usize = 16 << 10;
 /// The maximum number of consecutive connections that may break without progress.
 const FAILURES_MAX: u32 = 5;
 
 /// The unpacking end of a [`pipe`]: a reader that hashes the bytes that it reads.
-pub(crate) struct Pieces {
-    from: mpsc::Receiver<Bytes>,
-    piece: Bytes,
+pub(crate) struct BlobReader {
+    receiver: mpsc::Receiver<Bytes>,
+    chunk: Bytes,
     hasher: Hasher,
     bytes_left: u64,
 }
 
 /// The downloading end of a [`pipe`].
 pub(crate) struct Download {
-    to: mpsc::Sender<Bytes>,
+    sender: mpsc::Sender<Bytes>,
     digest: Digest,
     size: u64,
     received: u64,
 }
 
 /// Creates a pipe that carries a blob from the download to the unpacking thread. `size` is the blob's size in bytes.
-pub(crate) fn pipe(digest: &Digest, size: u64) -> (Download, Pieces) {
-    let (to, from) = mpsc::channel(PIECES_MAX);
+pub(crate) fn pipe(digest: &Digest, size: u64) -> (Download, BlobReader) {
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let download = Download {
-        to,
+        sender,
         digest: digest.clone(),
         size,
         received: 0,
     };
-    let pieces = Pieces {
-        from,
-        piece: Bytes::new(),
+    let reader = BlobReader {
+        receiver,
+        chunk: Bytes::new(),
         hasher: Hasher::with_algorithm_of(digest),
         bytes_left: size,
     };
-    (download, pieces)
+    (download, reader)
 }
 
-impl Pieces {
+impl BlobReader {
     /// The digest of the whole blob. Call it after reading to the end.
     pub fn digest(self) -> Digest {
         self.hasher.finish()
     }
 }
 
-impl BufRead for Pieces {
+impl BufRead for BlobReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.piece.is_empty() && self.bytes_left > 0 {
-            let stopped = || {
+        while self.chunk.is_empty() && self.bytes_left > 0 {
+            let aborted_error = || {
                 io::Error::new(
                     io::ErrorKind::ConnectionAborted,
                     "the download was given up",
                 )
             };
-            self.piece = self.from.blocking_recv().ok_or_else(stopped)?;
-            self.hasher.update(&self.piece);
-            self.bytes_left -= self.piece.len() as u64;
+            self.chunk = self.receiver.blocking_recv().ok_or_else(aborted_error)?;
+            self.hasher.update(&self.chunk);
+            self.bytes_left -= self.chunk.len() as u64;
         }
-        Ok(&self.piece)
+        Ok(&self.chunk)
     }
 
     fn consume(&mut self, amount: usize) {
-        self.piece.advance(amount);
+        self.chunk.advance(amount);
     }
 }
 
-impl Read for Pieces {
+impl Read for BlobReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let piece = self.fill_buf()?;
-        let read = piece.len().min(into.len());
-        into[..read].copy_from_slice(&piece[..read]);
-        self.consume(read);
-        Ok(read)
+        let chunk = self.fill_buf()?;
+        let length = chunk.len().min(into.len());
+        into[..length].copy_from_slice(&chunk[..length]);
+        self.consume(length);
+        Ok(length)
     }
 }
 
@@ -110,9 +110,9 @@ impl Registry {
         on_received: impl Fn(u64),
     ) -> Result<(), ImageError> {
         let mut failures = 0;
-        let sender = blob.to.clone();
+        let sender = blob.sender.clone();
         loop {
-            let before = blob.received;
+            let received_before = blob.received;
             let result = tokio::select! {
                 biased;
                 result = self.download_once(&mut blob, &on_received) => result,
@@ -123,7 +123,7 @@ impl Registry {
                 Err(Interruption::Permanent(error)) => return Err(error),
                 Err(Interruption::Connection(error)) => error,
             };
-            failures = if blob.received > before {
+            failures = if blob.received > received_before {
                 1
             } else {
                 failures + 1
@@ -143,26 +143,26 @@ impl Registry {
         on_received: &impl Fn(u64),
     ) -> Result<(), Interruption> {
         let stall_timeout = self.timeouts.stall;
-        let stalled =
+        let stall_error =
             || Interruption::Connection(self.timeout_error("send more of a layer", stall_timeout));
         let path = format!("blobs/{}", blob.digest);
         let mut deadline = Instant::now() + stall_timeout.max(self.timeouts.response);
         let response = timeout_at(deadline, self.send(Method::GET, &path, None, blob.received))
             .await
-            .map_err(|_| stalled())?;
+            .map_err(|_| stall_error())?;
         let mut response = response.map_err(|error| match error {
             ImageError::Unavailable(_) => Interruption::Connection(error),
             other => Interruption::Permanent(other),
         })?;
         let mut bytes_to_skip = blob.bytes_to_skip(&response)?;
         deadline = Instant::now() + stall_timeout;
-        let mut progress = 0;
+        let mut recent_bytes = 0;
         while blob.received < blob.size {
-            let piece = timeout_at(deadline, response.chunk())
+            let chunk = timeout_at(deadline, response.chunk())
                 .await
-                .map_err(|_| stalled())?;
-            let Some(mut piece) =
-                piece.map_err(|error| Interruption::Connection(transport_error(error)))?
+                .map_err(|_| stall_error())?;
+            let Some(mut chunk) =
+                chunk.map_err(|error| Interruption::Connection(transport_error(error)))?
             else {
                 let reason = format!(
                     "{} ended a layer after {} of {} bytes",
@@ -170,11 +170,11 @@ impl Registry {
                 );
                 return Err(Interruption::Connection(ImageError::Unavailable(reason)));
             };
-            progress += piece.len();
-            let skipped = bytes_to_skip.min(piece.len() as u64);
+            recent_bytes += chunk.len();
+            let skipped = bytes_to_skip.min(chunk.len() as u64);
             bytes_to_skip -= skipped;
-            piece.advance(skipped as usize);
-            let length = piece.len() as u64;
+            chunk.advance(skipped as usize);
+            let length = chunk.len() as u64;
             if blob.received + length > blob.size {
                 return Err(Interruption::Permanent(
                     blob.size_mismatch(blob.received + length),
@@ -182,16 +182,16 @@ impl Registry {
             }
             let wait_started_at = Instant::now();
             if length > 0 {
-                blob.to
-                    .send(piece)
+                blob.sender
+                    .send(chunk)
                     .await
                     .map_err(|_| Interruption::ReaderStopped)?;
             }
             deadline += wait_started_at.elapsed(); // time spent waiting for the disk does not count as a stall
             blob.received += length;
             on_received(length);
-            if progress >= PROGRESS_BYTES {
-                (progress, deadline) = (0, Instant::now() + stall_timeout);
+            if recent_bytes >= PROGRESS_BYTES_MIN {
+                (recent_bytes, deadline) = (0, Instant::now() + stall_timeout);
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! The `oci-client` crate (0.18) is not used. It loads manifests and tokens of any size into memory, panics on a token
 //! that is not a valid header value, and drops the reason why a login failed. It also supports neither identity tokens
-//! nor a timeout for slow responses. Apart from that, the crate only builds URLs and headers, which this module does itself.
+//! nor a timeout for slow responses. Its only use here would be to build URLs and headers.
 
 mod access;
 mod blob;
@@ -18,15 +18,16 @@ use tokio::sync::Mutex;
 use crate::ImageError;
 use crate::credentials::Login;
 use crate::digest::Digest;
-use access::Access;
+use access::AuthState;
 pub(crate) use blob::pipe;
 pub(crate) use source::Source;
 
 /// The maximum size of a manifest, index or configuration. Registries have the same limit for manifests.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of bytes read from an error response.
-const FAILURE_BYTES_MAX: usize = 16 << 10;
-const FAILURE_CHARS_MAX: usize = 300;
+const ERROR_BODY_BYTES_MAX: usize = 16 << 10;
+/// The maximum number of characters of a registry's error message that are shown.
+const ERROR_MESSAGE_CHARS_MAX: usize = 300;
 /// The number of attempts to fetch a document when the connection breaks or the server fails.
 const DOCUMENT_ATTEMPTS_MAX: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -60,7 +61,7 @@ pub(crate) struct Registry {
     http: reqwest::Client,
     source: Source,
     repository: String,
-    access: Mutex<Access>,
+    access: Mutex<AuthState>,
     timeouts: Timeouts,
 }
 
@@ -75,7 +76,7 @@ impl Registry {
             http: source.client(timeouts.connect)?,
             repository: source.repository(repository),
             source,
-            access: Mutex::new(Access::new(logins)),
+            access: Mutex::new(AuthState::new(logins)),
             timeouts,
         })
     }
@@ -87,24 +88,28 @@ impl Registry {
 
     /// Fetches the raw bytes of a manifest or index, by tag or digest.
     pub async fn manifest(&self, version: &str) -> Result<Vec<u8>, ImageError> {
-        self.document(&format!("manifests/{version}"), Some(MANIFEST_MEDIA_TYPES))
+        self.fetch_document(&format!("manifests/{version}"), Some(MANIFEST_MEDIA_TYPES))
             .await
     }
 
-    /// A small blob, such as a configuration.
+    /// Fetches a small blob, such as a configuration, into memory.
     pub async fn small_blob(&self, digest: &Digest) -> Result<Vec<u8>, ImageError> {
-        self.document(&format!("blobs/{digest}"), None).await
+        self.fetch_document(&format!("blobs/{digest}"), None).await
     }
 
-    async fn document(&self, path: &str, accept: Option<&str>) -> Result<Vec<u8>, ImageError> {
+    async fn fetch_document(
+        &self,
+        path: &str,
+        accept: Option<&str>,
+    ) -> Result<Vec<u8>, ImageError> {
         let timeout = self.timeouts.response;
         let mut attempts = 1;
         loop {
-            let result = async {
+            let fetch = async {
                 let response = self.send(Method::GET, path, accept, 0).await?;
-                body(response, DOCUMENT_BYTES_MAX).await
+                read_body(response, DOCUMENT_BYTES_MAX).await
             };
-            let result = tokio::time::timeout(timeout, result).await;
+            let result = tokio::time::timeout(timeout, fetch).await;
             let result = result.unwrap_or_else(|_| Err(self.timeout_error("answer", timeout)));
             match result {
                 Err(ImageError::Unavailable(_)) if attempts < DOCUMENT_ATTEMPTS_MAX => {
@@ -128,8 +133,8 @@ impl Registry {
     /// reports no digest. Docker Hub does not count a HEAD request as a pull.
     pub async fn digest(&self, version: &str) -> Option<Digest> {
         let path = format!("manifests/{version}");
-        let result = self.send(Method::HEAD, &path, Some(MANIFEST_MEDIA_TYPES), 0);
-        let result = tokio::time::timeout(self.timeouts.response, result).await;
+        let request = self.send(Method::HEAD, &path, Some(MANIFEST_MEDIA_TYPES), 0);
+        let result = tokio::time::timeout(self.timeouts.response, request).await;
         let response = result.ok()?.ok()?;
         let digest = response.headers().get("docker-content-digest")?;
         digest.to_str().ok()?.parse().ok()
@@ -159,10 +164,10 @@ impl Registry {
             let response = request.send().await.map_err(transport_error)?;
             let mut access = self.access.lock().await;
             // Ignore a challenge from a host that the registry redirected to. That host must not obtain the password.
-            let is_registry =
+            let is_from_registry =
                 reqwest::Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
             match response.status() {
-                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_registry => {
+                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_from_registry => {
                     access
                         .renew(
                             &self.http,
@@ -177,14 +182,18 @@ impl Registry {
                     access.record_success(generation);
                     return Ok(response);
                 }
-                _ => return Err(failure(response, &format!("{}/{path}", self.repository)).await),
+                _ => {
+                    return Err(
+                        response_error(response, &format!("{}/{path}", self.repository)).await,
+                    );
+                }
             }
         }
     }
 }
 
 /// Reads a whole body. Fails if it is larger than `bytes_max`.
-async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, ImageError> {
+async fn read_body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, ImageError> {
     let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.map_err(transport_error)? {
         if body.len() + piece.len() > bytes_max {
@@ -198,10 +207,11 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, Image
     Ok(body)
 }
 
-/// Converts an error response into an error, with the registry's own message if there is one.
-async fn failure(response: Response, requested: &str) -> ImageError {
+/// Converts an error response into an error, with the registry's own message if there is one. `requested` names what
+/// was requested.
+async fn response_error(response: Response, requested: &str) -> ImageError {
     #[derive(Deserialize)]
-    struct Failure {
+    struct ErrorBody {
         #[serde(default)]
         errors: Vec<Reason>,
         #[serde(default)]
@@ -216,8 +226,10 @@ async fn failure(response: Response, requested: &str) -> ImageError {
         response.status(),
         response.url().host_str().unwrap_or_default().to_owned(),
     );
-    let body = body(response, FAILURE_BYTES_MAX).await.unwrap_or_default();
-    let detail = serde_json::from_slice::<Failure>(&body).ok();
+    let body = read_body(response, ERROR_BODY_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    let detail = serde_json::from_slice::<ErrorBody>(&body).ok();
     let detail = detail.map(|detail| {
         detail
             .errors
@@ -230,7 +242,7 @@ async fn failure(response: Response, requested: &str) -> ImageError {
         .unwrap_or_default()
         .chars()
         .filter(printable)
-        .take(FAILURE_CHARS_MAX)
+        .take(ERROR_MESSAGE_CHARS_MAX)
         .collect();
     let detail = if detail.is_empty() {
         status.to_string()

@@ -12,12 +12,12 @@ use crate::name::DOCKER_HUB;
 /// A server that speaks the registry's protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
-    /// `https://host:port`.
-    base: String,
+    /// The scheme, host and port: `https://host:port`.
+    base_url: String,
     /// The prefix of every repository name, such as `dockerhub-proxy/` on a mirror for several registries. May be empty.
     prefix: String,
     /// The name of the registry that this server mirrors. `None` if this server is the registry itself.
-    mirrored: Option<String>,
+    mirrored_registry: Option<String>,
 }
 
 impl Source {
@@ -35,9 +35,9 @@ impl Source {
             "https"
         };
         Self {
-            base: format!("{scheme}://{host}"),
+            base_url: format!("{scheme}://{host}"),
             prefix: String::new(),
-            mirrored: None,
+            mirrored_registry: None,
         }
     }
 
@@ -48,26 +48,26 @@ impl Source {
                 "the mirror {url:?} of {registry} is not a URL like https://mirror.example"
             ))
         };
-        let parsed: Url = url.parse().map_err(|_| malformed())?;
-        if !matches!(parsed.scheme(), "http" | "https") || !parsed.username().is_empty() {
+        let parsed_url: Url = url.parse().map_err(|_| malformed())?;
+        if !matches!(parsed_url.scheme(), "http" | "https") || !parsed_url.username().is_empty() {
             return Err(malformed());
         }
-        let path = parsed.path().trim_matches('/');
-        let path = path.strip_prefix("v2").unwrap_or(path).trim_matches('/');
+        let path = format!("{}/", parsed_url.path().trim_matches('/'));
+        let path = path.strip_prefix("v2/").unwrap_or(&path).trim_matches('/');
         Ok(Self {
-            base: parsed.origin().ascii_serialization(),
+            base_url: parsed_url.origin().ascii_serialization(),
             prefix: if path.is_empty() {
                 String::new()
             } else {
                 format!("{path}/")
             },
-            mirrored: Some(registry.to_owned()),
+            mirrored_registry: Some(registry.to_owned()),
         })
     }
 
     /// The name under which credentials for this server are looked up.
     pub fn login_key<'a>(&'a self, registry: &'a str) -> &'a str {
-        if self.mirrored.is_some() {
+        if self.mirrored_registry.is_some() {
             self.host()
         } else {
             registry
@@ -75,11 +75,12 @@ impl Source {
     }
 
     fn host(&self) -> &str {
-        self.base
+        self.base_url
             .split_once("://")
-            .map_or(&self.base, |(_, host)| host)
+            .map_or(&self.base_url, |(_, host)| host)
     }
 
+    /// The repository's name on this server.
     pub fn repository(&self, repository: &str) -> String {
         format!("{}{repository}", self.prefix)
     }
@@ -87,20 +88,20 @@ impl Source {
     pub fn url(&self, repository: &str, path: &str) -> String {
         // Pass the registry's name in the `ns` parameter, as containerd does. Mirrors that serve several registries
         // (Spegel, Dragonfly) need the parameter.
-        let namespace = self
-            .mirrored
+        let query = self
+            .mirrored_registry
             .as_ref()
             .map(|registry| format!("?ns={registry}"))
             .unwrap_or_default();
-        format!("{}/v2/{repository}/{path}{namespace}", self.base)
+        format!("{}/v2/{repository}/{path}{query}", self.base_url)
     }
 
-    pub fn client(&self, connect: Duration) -> Result<reqwest::Client, ImageError> {
+    pub fn client(&self, connect_timeout: Duration) -> Result<reqwest::Client, ImageError> {
         // An error only means that another part of the program has already installed the same crypto provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = reqwest::Client::builder()
             .user_agent(concat!("kagero/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(connect)
+            .connect_timeout(connect_timeout)
             // Hash layers exactly as stored, even if another crate has enabled reqwest's decompression.
             .no_gzip()
             .no_brotli()
@@ -123,7 +124,7 @@ impl Source {
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.base)
+        f.write_str(&self.base_url)
     }
 }
 
@@ -180,6 +181,10 @@ mod tests {
         assert_eq!(
             url("https://harbor.example/v2/hub/"),
             "https://harbor.example/v2/hub/library/a/blobs/x?ns=docker.io"
+        );
+        assert_eq!(
+            url("https://harbor.example/v2proxy"),
+            "https://harbor.example/v2/v2proxy/library/a/blobs/x?ns=docker.io"
         );
         assert!(Source::mirror("10.0.0.2:5000", "docker.io").is_err());
         assert!(Source::mirror("file:///etc", "docker.io").is_err());

@@ -18,16 +18,16 @@ impl DockerRegistry {
         Self::start_with("")
     }
 
-    /// `settings` are appended to the registry's configuration, e.g. `, auth: {…}`.
+    /// Starts a registry. `settings` are appended to its YAML configuration and begin with a comma: `, auth: {…}`.
     pub fn start_with(settings: &str) -> Self {
-        let storage = TempDir::new().expect("a temporary directory can be made");
+        let storage = TempDir::new().expect("cannot create a temporary directory");
         let root_directory = storage.path().display();
         let config = storage.path().join("config.yml");
         let config_text = format!(
             "{{version: 0.1, log: {{level: info, formatter: json}}, http: {{addr: '127.0.0.1:0'}}, \
              storage: {{filesystem: {{rootdirectory: '{root_directory}'}}}}{settings}}}"
         );
-        std::fs::write(&config, config_text).expect("a temporary directory can be written");
+        std::fs::write(&config, config_text).expect("cannot write the registry's configuration");
         let mut process = Command::new("docker-registry")
             .arg("serve")
             .arg(&config)
@@ -64,6 +64,6 @@ impl DockerRegistry {
 impl Drop for DockerRegistry {
     fn drop(&mut self) {
         let exit_status = self.process.kill().and_then(|()| self.process.wait());
-        exit_status.expect("the child process can be killed");
+        exit_status.expect("cannot kill docker-registry");
     }
 }

@@ -18,6 +18,8 @@ use crate::digest::Digest;
 pub(crate) struct Tar(pub Vec<u8>);
 
 impl Tar {
+    /// Appends an entry without validating it. `kind` is tar's type flag, such as `b'0'` for a file or `b'5'` for a
+    /// directory. Mode, owner and time get unusual values, so that tests notice if they are lost.
     pub fn entry(mut self, path: &str, kind: u8, link: &str, content: &[u8]) -> Self {
         let mut header = tar::Header::new_gnu();
         let raw_header = header.as_old_mut();
@@ -32,7 +34,7 @@ impl Tar {
         header.set_cksum();
         self.0.extend(header.as_bytes());
         self.0.extend(content);
-        self.0.resize(self.0.len().next_multiple_of(512), 0);
+        self.0.resize(self.0.len().next_multiple_of(512), 0); // tar's block size
         self
     }
 
@@ -53,6 +55,7 @@ impl Tar {
     }
 }
 
+/// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(
@@ -64,17 +67,18 @@ pub(crate) fn run(command: &mut Command) -> String {
 }
 
 /// A temporary directory with a file system mounted on it. Dropping this value unmounts the file system.
-pub(crate) struct Mounted(pub TempDir);
+pub(crate) struct TempMount(pub TempDir);
 
-impl Mounted {
-    pub fn new(kind: &str, options: &str) -> Self {
+impl TempMount {
+    pub fn new(file_system: &str, options: &str) -> Self {
         let mount_point = TempDir::new().unwrap();
         run(Command::new("mount")
-            .args(["-t", kind, "-o", options, "none"])
+            .args(["-t", file_system, "-o", options, "none"])
             .arg(mount_point.path()));
         Self(mount_point)
     }
 
+    /// Mounts `layers` as a read-only overlayfs. The lowest layer comes first.
     pub fn overlay(layers: &[&Path]) -> Self {
         let top_first: Vec<String> = layers
             .iter()
@@ -85,7 +89,7 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for TempMount {
     fn drop(&mut self) {
         run(Command::new("umount").arg(self.0.path()));
     }
@@ -114,18 +118,22 @@ pub(crate) fn describe_tree(root: &Path) -> BTreeMap<PathBuf, String> {
             .args(["-h", "-d", "-m", "-", "--absolute-names", "-e", "hex"])
             .arg(&path));
         let attributes: Vec<_> = attributes.lines().skip(1).collect(); // the first line is the path
-        let links = if metadata.is_dir() {
+        let link_count = if metadata.is_dir() {
             0
         } else {
             metadata.nlink()
         };
         let description = format!(
-            "{:o} {}:{} {:x} {} {}.{} {links} {content} {attributes:?}",
+            "{:o} {}:{} {:x} {} {}.{} {link_count} {content} {attributes:?}",
             metadata.mode(),
             metadata.uid(),
             metadata.gid(),
             metadata.rdev(),
-            metadata.size() * u64::from(!metadata.is_dir()),
+            if metadata.is_dir() {
+                0
+            } else {
+                metadata.size()
+            },
             metadata.mtime(),
             metadata.mtime_nsec(),
         );

@@ -37,9 +37,9 @@ impl PackedImage {
             "aarch64" => "arm64",
             other => other,
         };
-        let ids: Vec<_> = layers.iter().map(|layer| Digest::of(&layer.0)).collect();
+        let diff_ids: Vec<_> = layers.iter().map(|layer| Digest::of(&layer.0)).collect();
         let config = json!({"os": "linux", "architecture": architecture, "config": {"Entrypoint": ["/a"]},
-            "rootfs": {"type": "layers", "diff_ids": ids}});
+            "rootfs": {"type": "layers", "diff_ids": diff_ids}});
         let config = config.to_string().into_bytes();
         let id = Digest::of(&config);
         let mut blobs = BTreeMap::new();
@@ -69,10 +69,10 @@ impl PackedImage {
 
     /// A registry's response for a path below `/v2/REPOSITORY/`. Every tag resolves to the manifest.
     pub fn answer(&self, path: &str) -> Answer {
-        let (kind, reference) = path.rsplit_once('/').unwrap();
+        let (parent, reference) = path.rsplit_once('/').unwrap();
         let reference = reference.split('?').next().unwrap();
         let blob = || self.blobs.get(&reference.parse::<Digest>().ok()?).cloned();
-        let body = if kind.ends_with("manifests") {
+        let body = if parent.ends_with("manifests") {
             Some(self.manifest.clone())
         } else {
             blob()
@@ -92,7 +92,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// The first byte of the requested range.
+    /// The offset at which the `Range` header starts, or 0 if there is no such header.
     pub fn range_start(&self) -> usize {
         let range = self.headers.get("range").map_or("0", |range| {
             range.trim_start_matches("bytes=").trim_end_matches('-')
@@ -101,6 +101,7 @@ impl Request {
     }
 }
 
+/// An HTTP response of the test server.
 pub(crate) struct Answer {
     status: u16,
     headers: Vec<(String, String)>,
@@ -124,18 +125,20 @@ impl Answer {
         self
     }
 
+    /// Makes the server close the connection after this many bytes of the body.
     pub fn breaks_after(mut self, bytes: usize) -> Self {
         self.interruption = Some((bytes, Duration::ZERO));
         self
     }
 
+    /// Makes the server send nothing for a minute after this many bytes of the body.
     pub fn stalls_after(mut self, bytes: usize) -> Self {
         self.interruption = Some((bytes, Duration::from_secs(60)));
         self
     }
 
-    /// Limits the body to the requested range.
-    pub fn ranged(mut self, start: usize) -> Self {
+    /// Answers a range request: leaves out the bytes of the body before `start`.
+    pub fn starting_at(mut self, start: usize) -> Self {
         if start > 0 {
             let total_length = self.body.len();
             self.body.drain(..start);
@@ -249,9 +252,9 @@ impl DockerRegistry {
     /// Stores an image, as `docker push` does.
     pub fn push(&self, repository: &str, tag: &str, image: &PackedImage) {
         let base = format!("http://{}/v2/{repository}", self.address);
-        let upload = TempDir::new().unwrap();
+        let upload_directory = TempDir::new().unwrap();
         let send = |content: &[u8], media_type: &str, arguments: &[&str]| {
-            let file = upload.path().join("content");
+            let file = upload_directory.path().join("content");
             std::fs::write(&file, content).unwrap();
             let data = format!("@{}", file.display());
             run(Command::new("curl")

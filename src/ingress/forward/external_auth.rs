@@ -1,5 +1,5 @@
-//! External authentication (`auth-url`): asks another server, such as oauth2-proxy or Authelia, whether a request may
-//! pass. nginx calls this `auth_request`.
+//! External authentication (the Ingress annotation `auth-url`): asks another server, such as oauth2-proxy or Authelia,
+//! whether a request may pass. nginx calls this `auth_request`.
 //!
 //! The request passes only if the authentication server answers with success. If the server does not answer, the
 //! request is refused.
@@ -12,7 +12,8 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::{
-    Client, Forwarder, normalize_host, remove_header_spellings, reply, rewrite_headers_for_backend,
+    Client, Forwarder, normalize_host, remove_header_spellings, rewrite_headers_for_backend,
+    text_response,
 };
 use crate::State;
 use crate::bodies::{ClientBody, ResponseBody};
@@ -22,7 +23,7 @@ use crate::table::{ExternalAuth, Route, RouteMatch};
 /// Headers that describe the client's request to the authentication server. ingress-nginx uses the same names.
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
 const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method");
-const REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
+const AUTH_REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
 /// The query parameter that tells the sign-in page where to send the user after signing in.
 const RETURN_PARAMETER: &str = "rd";
 /// The variables, written after a `$`, that the authentication and sign-in URLs may contain. If one name is a prefix of
@@ -47,6 +48,7 @@ struct OriginalRequest<'a> {
 /// Headers from the authentication server's response. Some go to the backend, and cookies go to the client.
 #[derive(Debug, Default)]
 pub(crate) struct AuthHeaders {
+    /// The configured header names, each with its value if the authentication server sent that header.
     for_backend: Vec<(HeaderName, Option<HeaderValue>)>,
     cookies: Vec<HeaderValue>,
 }
@@ -74,29 +76,31 @@ impl AuthHeaders {
 impl ExternalAuth {
     /// Parses the settings. Returns `None` if an argument is malformed.
     ///
-    /// `url` begins with `http://` or `https://`. `response_headers` is a comma-separated list. The function `server` gets
-    /// the URL's scheme and host, and builds the route to the authentication server.
+    /// `url` begins with `http://` or `https://`. `sign_in` is the URL of the sign-in page. `response_headers` is a
+    /// comma-separated list. The function `route_to_server` gets the URL's scheme and host, and builds the route to the
+    /// authentication server.
     pub fn new(
         url: &str,
         sign_in: Option<&str>,
         response_headers: &str,
-        server: impl FnOnce(&str, &str) -> Option<Route>,
+        route_to_server: impl FnOnce(&str, &str) -> Option<Route>,
     ) -> Option<Self> {
         let (scheme, rest) = url.split_once("://")?;
         let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let has_known_variables = |text: &str| {
+        let has_only_known_variables = |text: &str| {
             text.match_indices('$')
                 .all(|(position, _)| leading_variable(&text[position..]).is_some())
         };
-        let is_valid =
-            !host.is_empty() && has_known_variables(url) && sign_in.is_none_or(has_known_variables);
+        let is_valid = !host.is_empty()
+            && has_only_known_variables(url)
+            && sign_in.is_none_or(has_only_known_variables);
         if !is_valid || !["http", "https"].contains(&scheme) {
             return None;
         }
         let server = if host.contains('$') {
             None
         } else {
-            Some(Arc::new(server(scheme, host)?))
+            Some(Arc::new(route_to_server(scheme, host)?))
         };
         let response_headers = response_headers
             .split(',')
@@ -126,7 +130,7 @@ impl ExternalAuth {
             .skip(1)
             .any(|parameter| parameter.starts_with("rd="));
         if !has_return_url {
-            let return_url = escape(&original.url());
+            let return_url = percent_encode(&original.url());
             let separator = if location.contains('?') { '&' } else { '?' };
             // Writing to a `String` cannot fail.
             let _ = write!(location, "{separator}{RETURN_PARAMETER}={return_url}");
@@ -147,7 +151,7 @@ fn leading_variable(text: &str) -> Option<&'static str> {
 }
 
 /// Percent-encodes everything but letters, digits and `-._~`.
-fn escape(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len() + 16);
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
@@ -164,6 +168,7 @@ impl OriginalRequest<'_> {
         format!("{}://{}{}", self.scheme, self.host, self.path)
     }
 
+    /// Replaces the [`VARIABLES`] in `template` with this request's values.
     fn expand(&self, template: &str) -> String {
         let mut text = String::with_capacity(template.len() + 64);
         let mut rest = template;
@@ -175,7 +180,7 @@ impl OriginalRequest<'_> {
                 "host" => text.push_str(&normalize_host(self.host)),
                 "http_host" | "best_http_host" => text.push_str(self.host),
                 "request_uri" => text.push_str(self.path),
-                "escaped_request_uri" => text.push_str(&escape(self.path)),
+                "escaped_request_uri" => text.push_str(&percent_encode(self.path)),
                 _ => text.push_str(self.scheme),
             }
             rest = &rest[position + 1 + name.len()..];
@@ -203,9 +208,10 @@ impl Forwarder {
         let (auth_host, mut path) = (original.expand(&auth.host), original.expand(&auth.path));
         let unavailable = |reason: String| {
             let reason = format!("the authentication server does not answer: {reason}");
-            Box::new(reply(StatusCode::SERVICE_UNAVAILABLE, reason))
+            Box::new(text_response(StatusCode::SERVICE_UNAVAILABLE, reason))
         };
-        let ingress_match = state.find_auth_server(&auth_host, &path, auth.server.is_none());
+        let is_client_chosen = auth.server.is_none();
+        let ingress_match = state.find_auth_server(&auth_host, &path, is_client_chosen);
         let ingress_match = ingress_match.filter(|_| !auth.is_service);
         if let Some(rewritten_path) = ingress_match.as_ref().and_then(|found| found.path.as_ref()) {
             path.clone_from(rewritten_path);
@@ -216,7 +222,7 @@ impl Forwarder {
         let route =
             route.ok_or_else(|| unavailable(format!("no Ingress leads to {auth_host}{path}")))?;
         // An authentication server that itself needs authentication could cause an endless loop of requests.
-        if route.external_auth.is_some() || route.users.is_some() || route.closed.is_some() {
+        if route.external_auth.is_some() || route.users.is_some() || route.closed_reason.is_some() {
             return Err(unavailable(format!(
                 "{} is closed, or needs authentication itself",
                 route.name
@@ -230,7 +236,7 @@ impl Forwarder {
         let response = self.try_endpoints(route, &parts, &path, &body).await?;
         if !response.status().is_success() {
             let name = &route.name;
-            return Err(Box::new(refusal(auth, &original, name, &response)));
+            return Err(Box::new(refusal_response(auth, &original, name, &response)));
         }
         let headers = response.headers();
         let response_headers = auth.response_headers.iter();
@@ -245,8 +251,8 @@ impl Forwarder {
 }
 
 impl State {
-    /// Finds an Ingress rule that leads to the authentication server. Rules without a host count only if `host` was taken
-    /// from the client's request (`is_client_chosen`).
+    /// Finds an Ingress rule that leads to the authentication server. Rules without a host are considered only if
+    /// `host` was taken from the client's request (`is_client_chosen`).
     fn find_auth_server(
         &self,
         host: &str,
@@ -258,7 +264,7 @@ impl State {
         if is_client_chosen {
             self.table.find(&host, &path)
         } else {
-            self.table.find_by_name(&host, &path)
+            self.table.find_with_host_rule(&host, &path)
         }
     }
 }
@@ -281,7 +287,7 @@ fn auth_request<B>(
         (header::HOST, auth_host),
         (ORIGINAL_URL, &original.url()),
         (ORIGINAL_METHOD, request.method().as_str()),
-        (REDIRECT, original.path),
+        (AUTH_REDIRECT, original.path),
     ] {
         remove_header_spellings(&mut parts.headers, &[name.as_str()]);
         if let Ok(value) = HeaderValue::try_from(value) {
@@ -292,7 +298,7 @@ fn auth_request<B>(
 }
 
 /// Builds the response for a client that the authentication server has refused. `name` is the server's name.
-fn refusal<B>(
+fn refusal_response<B>(
     auth: &ExternalAuth,
     original: &OriginalRequest,
     name: &str,
@@ -302,13 +308,13 @@ fn refusal<B>(
     let location = auth.sign_in_url(original);
     let location = location.filter(|_| code == StatusCode::UNAUTHORIZED);
     let mut refusal = match code {
-        _ if location.is_some() => reply(StatusCode::FOUND, "sign in first"),
+        _ if location.is_some() => text_response(StatusCode::FOUND, "sign in first"),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            reply(code, format!("{name} does not let you pass"))
+            text_response(code, format!("{name} does not let you pass"))
         }
         _ => {
             let reason = format!("the authentication server {name} answers {code}");
-            reply(StatusCode::INTERNAL_SERVER_ERROR, reason)
+            text_response(StatusCode::INTERNAL_SERVER_ERROR, reason)
         }
     };
     let headers = refusal.headers_mut();
@@ -375,19 +381,22 @@ mod tests {
 
     #[test]
     fn a_host_that_the_client_chooses_gets_no_direct_route() {
-        let fixed = auth("https://auth.example.com:9091/api?x=1", None).unwrap();
-        assert_eq!(fixed.server.unwrap().name, "https auth.example.com:9091");
-        assert_eq!(fixed.path, "/api?x=1");
+        let fixed_host = auth("https://auth.example.com:9091/api?x=1", None).unwrap();
+        assert_eq!(
+            fixed_host.server.unwrap().name,
+            "https auth.example.com:9091"
+        );
+        assert_eq!(fixed_host.path, "/api?x=1");
         assert!(auth("https://$host/auth", None).unwrap().server.is_none());
-        for invalid in [
+        for invalid_url in [
             "auth",
             "ftp://a/",
             "http://",
             "http://a/$secret",
             "http://a/$",
         ] {
-            assert!(auth(invalid, None).is_none(), "{invalid}");
+            assert!(auth(invalid_url, None).is_none(), "{invalid_url}");
         }
-        assert!(auth("http://a", Some("$what")).is_none());
+        assert!(auth("http://a", Some("$unknown")).is_none());
     }
 }

@@ -1,5 +1,5 @@
-//! A node's DNS server for its pods. It answers Kubernetes names from memory, and forwards all other queries to the
-//! host's resolver.
+//! A node's DNS server for its pods. It answers queries for cluster names from memory, and forwards all other queries
+//! to the host's resolver.
 //!
 //! The server has no cache, because the host's resolver already caches. Zone transfers are not supported.
 

@@ -15,7 +15,7 @@ use crate::host_port::Protocol;
 
 /// How many seconds clients may cache an answer. It is short because pods move.
 const TTL: u32 = 5;
-const SCHEMA: &str = "1.0.1";
+const SCHEMA_VERSION: &str = "1.0.1";
 /// The maximum length of a chain of `ExternalName` Services. Longer chains are most likely loops.
 const ALIASES_MAX: usize = 8;
 
@@ -29,7 +29,7 @@ pub struct ZoneError(String);
 pub struct ServiceName {
     /// Its namespace.
     pub namespace: String,
-    /// Its own name.
+    /// The Service's name within the namespace.
     pub service: String,
 }
 
@@ -46,7 +46,7 @@ impl ServiceName {
 /// The data from which a Service's records are generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsService {
-    /// It has an address of its own.
+    /// A Service that has a cluster IP.
     ClusterIp {
         /// `clusterIPs`: one address, or one address of each family.
         addresses: Vec<IpAddr>,
@@ -78,19 +78,20 @@ pub struct DnsEndpoint {
     pub address: IpAddr,
     /// The endpoint's `hostname`, e.g. `db-0` in a StatefulSet. If `None`, the address is used: `10-42-1-2`, `fd00-42--2`.
     pub hostname: Option<String>,
-    /// The pod's named ports of this Service. Endpoints share these lists to save memory, because a thousand endpoints may
-    /// have a hundred ports each.
+    /// The named ports on which the pod serves this Service. Endpoints share these lists to save memory, because a
+    /// thousand endpoints may have a hundred ports each.
     pub ports: Vec<Arc<[DnsPort]>>,
 }
 
 impl DnsEndpoint {
+    /// The label that names this endpoint below its Service's name.
     fn host(&self) -> String {
         let by_address = || self.address.to_string().replace(['.', ':'], "-");
         self.hostname.clone().unwrap_or_else(by_address)
     }
 }
 
-/// All names of a cluster.
+/// All DNS records of a cluster.
 ///
 /// Invariant: `reverse` has exactly the addresses of `services`.
 #[derive(Clone, Debug)]
@@ -115,7 +116,7 @@ pub enum Answer {
     },
 }
 
-/// The records of a name.
+/// The result of looking up one name, without following aliases.
 enum Lookup {
     /// The name is outside the cluster's zone.
     Outside,
@@ -146,12 +147,12 @@ impl DnsRecords {
             .services
             .remove(name)
             .iter()
-            .flat_map(|old| addresses(name, old))
+            .flat_map(|old| reverse_records(name, old))
         {
             self.reverse.remove(&(address, host));
         }
         if let Some(service) = service {
-            self.reverse.extend(addresses(name, &service));
+            self.reverse.extend(reverse_records(name, &service));
             self.services.insert(name.clone(), service);
         }
     }
@@ -160,7 +161,7 @@ impl DnsRecords {
     pub fn replace(&mut self, services: BTreeMap<ServiceName, DnsService>) {
         self.reverse = services
             .iter()
-            .flat_map(|(name, service)| addresses(name, service))
+            .flat_map(|(name, service)| reverse_records(name, service))
             .collect();
         self.services = services;
     }
@@ -208,6 +209,7 @@ impl DnsRecords {
         error_answer(ResponseCode::ServFail)
     }
 
+    /// Builds the reply from the `records` of `name`. `records` is `None` if the name does not exist.
     fn build_reply(
         &self,
         query: &Message,
@@ -254,19 +256,20 @@ impl DnsRecords {
                 .find_in_zone(relative_labels)
                 .map_or(Lookup::NoSuchName, Lookup::Records);
         }
-        let hosts = address_of_reverse_name(&labels).map(|address| self.ptr_records(address));
-        match hosts {
-            Some(hosts) if !hosts.is_empty() => Lookup::Records(hosts),
+        let records = address_of_reverse_name(&labels).map(|address| self.ptr_records(address));
+        match records {
+            Some(records) if !records.is_empty() => Lookup::Records(records),
             _ => Lookup::Outside,
         }
     }
 
-    /// The records of a name in the cluster. `labels` do not include the zone.
+    /// The records of a name in the cluster. `labels` do not include the zone. Returns `None` if the name does not
+    /// exist, and an empty list if it exists but has no records.
     fn find_in_zone(&self, labels: &[&str]) -> Option<Vec<RData>> {
         match labels {
             [] => Some(vec![self.start_of_authority()]),
             ["dns-version"] => Some(vec![RData::TXT(
-                TXT::try_new([SCHEMA.as_bytes()].into_iter()).ok()?,
+                TXT::try_new([SCHEMA_VERSION.as_bytes()].into_iter()).ok()?,
             )]),
             ["svc" | "pod"] => Some(Vec::new()),
             [address, _, "pod"] => {
@@ -276,25 +279,27 @@ impl DnsRecords {
                 )])
             }
             [namespace, "svc"] => {
-                let first = ServiceName::new(namespace, "");
-                let (next, _) = self.services.range(first..).next()?;
+                // A namespace's name exists only if the namespace has a Service.
+                let lower_bound = ServiceName::new(namespace, "");
+                let (next, _) = self.services.range(lower_bound..).next()?;
                 (next.namespace == *namespace).then(Vec::new)
             }
-            [rest @ .., service, namespace, "svc"] => {
+            [leading_labels @ .., service, namespace, "svc"] => {
                 let name = ServiceName::new(namespace, service);
-                self.find_service(&name, self.services.get(&name)?, rest)
+                self.find_service(&name, self.services.get(&name)?, leading_labels)
             }
             _ => None,
         }
     }
 
+    /// The records of a Service's name, or of the name that has `leading_labels` in front of the Service's name.
     fn find_service(
         &self,
         name: &ServiceName,
         service: &DnsService,
-        rest: &[&str],
+        leading_labels: &[&str],
     ) -> Option<Vec<RData>> {
-        let data = match (service, rest) {
+        let data = match (service, leading_labels) {
             (DnsService::ClusterIp { addresses, .. }, []) => {
                 addresses.iter().copied().map(address_record).collect()
             }
@@ -311,8 +316,8 @@ impl DnsRecords {
                 self.srv_records(name, service, port.strip_prefix('_')?, protocol)
             }
             (DnsService::Headless(endpoints), [host]) => {
-                let named = endpoints.iter().filter(|endpoint| endpoint.host() == *host);
-                named
+                let matching = endpoints.iter().filter(|endpoint| endpoint.host() == *host);
+                matching
                     .map(|endpoint| address_record(endpoint.address))
                     .collect()
             }
@@ -331,10 +336,10 @@ impl DnsRecords {
     ) -> Vec<RData> {
         const PRIORITY: u16 = 0;
         const WEIGHT: u16 = 100;
-        let service_host = host_of(name);
+        let service_host = service_host_name(name);
         let port_number = |ports: &[DnsPort]| {
             let is_requested = |candidate: &&DnsPort| {
-                candidate.name == port && label_of(candidate.protocol) == protocol
+                candidate.name == port && protocol_label(candidate.protocol) == protocol
             };
             ports.iter().find(is_requested).map(|port| port.port)
         };
@@ -363,8 +368,8 @@ impl DnsRecords {
 
     /// The `PTR` records of an address: one record for each name that has this address.
     fn ptr_records(&self, address: IpAddr) -> Vec<RData> {
-        let from_address = self.reverse.range((address, String::new())..);
-        let hosts = from_address.take_while(|(found, _)| *found == address);
+        let entries_from_address = self.reverse.range((address, String::new())..);
+        let hosts = entries_from_address.take_while(|(found, _)| *found == address);
         hosts
             .filter_map(|(_, host)| Some(RData::PTR(PTR(self.full_name(host)?))))
             .collect()
@@ -408,11 +413,11 @@ pub(super) fn reply_to(query: &Message) -> Message {
     reply
 }
 
-fn host_of(ServiceName { namespace, service }: &ServiceName) -> String {
+fn service_host_name(ServiceName { namespace, service }: &ServiceName) -> String {
     format!("{service}.{namespace}.svc")
 }
 
-fn label_of(protocol: Protocol) -> &'static str {
+fn protocol_label(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "_tcp",
         Protocol::Udp => "_udp",
@@ -421,8 +426,8 @@ fn label_of(protocol: Protocol) -> &'static str {
 }
 
 /// The reverse records of a Service: each address with its name.
-fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(IpAddr, String)> {
-    let service_host = host_of(name);
+fn reverse_records(name: &ServiceName, service: &DnsService) -> Vec<(IpAddr, String)> {
+    let service_host = service_host_name(name);
     match service {
         DnsService::ClusterIp { addresses, .. } => addresses
             .iter()

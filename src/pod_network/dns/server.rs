@@ -1,4 +1,5 @@
-//! The DNS server's loop. It answers cluster names directly, and forwards other queries in a limited number of tasks.
+//! The DNS server's loop. It answers queries for cluster names directly. Each other query is forwarded by a task, and
+//! the number of tasks is limited.
 
 #![expect(
     clippy::disallowed_types,
@@ -24,13 +25,14 @@ use super::upstream::{HEADER_BYTES, Transport, Upstream, read_message, write_mes
 const QUERY_BYTES_MAX: usize = 4096;
 /// Longer answers are truncated, and the client retries over TCP. This size avoids fragmentation (dnsflagday.net/2020).
 const UDP_ANSWER_BYTES_MAX: usize = 1232;
-/// The maximum number of forwarded queries and TCP connections at once. Each takes one or two file descriptors.
+/// The maximum number of forwarded queries and TCP connections at once. Each is a task, and takes one or two file
+/// descriptors.
 const TASKS_MAX: usize = 256;
 /// The maximum number of tasks for one pod, so that other pods are still served.
 const TASKS_PER_CLIENT_MAX: usize = 64;
 /// Each pod may have this many tasks even when [`TASKS_MAX`] is reached. Otherwise four busy pods could block all others.
 const TASKS_PER_CLIENT_MIN: usize = 4;
-/// The absolute limit, including the tasks that [`TASKS_PER_CLIENT_MIN`] allows. It is enough for all pods of a node.
+/// The absolute limit, including the tasks that [`TASKS_PER_CLIENT_MIN`] allows. It is enough for a node with 256 pods.
 const TASKS_HARD_MAX: usize = TASKS_MAX + 256 * TASKS_PER_CLIENT_MIN;
 /// The idle timeout of a TCP connection.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,6 +71,7 @@ pub struct DnsServer {
     tcp: TcpListener,
 }
 
+/// The state that the server's loop shares with its tasks.
 #[derive(Debug)]
 struct Resolver {
     address: SocketAddr,
@@ -127,10 +130,13 @@ impl DnsServer {
     }
 }
 
-/// A query that must be forwarded upstream.
-struct UpstreamQuery {
+/// A client's query that cannot be answered until an upstream server has been asked.
+struct PendingQuery {
+    /// The client's query.
     query: Message,
+    /// The `CNAME` records that lead from the client's question to `name`.
     aliases: Vec<Record>,
+    /// The name to resolve upstream.
     name: Name,
 }
 
@@ -184,11 +190,11 @@ impl Resolver {
     ///
     /// Returns `None` for a message that is not a query. Such a message gets no reply, because two servers could otherwise
     /// send each other errors forever.
-    fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Result<Vec<u8>, UpstreamQuery>> {
-        const RESPONSE: u8 = 0x80;
+    fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Result<Vec<u8>, PendingQuery>> {
+        const RESPONSE_FLAG: u8 = 0x80;
         let header = bytes
             .get(..HEADER_BYTES)
-            .filter(|header| header[2] & RESPONSE == 0)?;
+            .filter(|header| header[2] & RESPONSE_FLAG == 0)?;
         let Ok(query) = Message::from_vec(bytes) else {
             let id = u16::from_be_bytes([header[0], header[1]]);
             let malformed = Message::error_msg(id, OpCode::Query, ResponseCode::FormErr);
@@ -197,10 +203,10 @@ impl Resolver {
         let records = self
             .records
             .read()
-            .expect("no thread panics while it changes the records");
+            .expect("a thread panicked while it changed the records");
         Some(match records.answer(&query) {
             Answer::Complete(answer) => Ok(encode_reply(*answer, &query, transport)),
-            Answer::Outside { aliases, name } => Err(UpstreamQuery {
+            Answer::Outside { aliases, name } => Err(PendingQuery {
                 query,
                 aliases,
                 name,
@@ -208,14 +214,15 @@ impl Resolver {
         })
     }
 
-    /// Asks the host's name servers. `bytes` is the client's query.
+    /// Asks the host's name servers, and returns the encoded reply for the client. `bytes` is the client's encoded
+    /// query.
     async fn forward_upstream(
         &self,
-        pending_query: UpstreamQuery,
+        pending_query: PendingQuery,
         bytes: &[u8],
         transport: Transport,
     ) -> Vec<u8> {
-        let UpstreamQuery {
+        let PendingQuery {
             query,
             aliases,
             name,
@@ -231,7 +238,7 @@ impl Resolver {
             query
                 .queries
                 .iter()
-                .map(|asked| Query::query(name.clone(), asked.query_type())),
+                .map(|question| Query::query(name.clone(), question.query_type())),
         );
         let answer = self
             .upstream
@@ -266,8 +273,8 @@ fn encode(message: &Message) -> Vec<u8> {
     })
 }
 
-/// Encodes a reply. If the reply is too long, it is marked as truncated but keeps as many answers as fit. This helps
-/// clients that do not retry over TCP (musl before 1.2.4).
+/// Encodes a reply. If the reply is too long, it is marked as truncated but keeps as many answers as fit. The partial
+/// answer helps clients that do not retry over TCP (musl before 1.2.4).
 fn encode_reply(mut reply: Message, query: &Message, transport: Transport) -> Vec<u8> {
     let limit = match transport {
         Transport::Udp => usize::from(query.max_payload()).min(UDP_ANSWER_BYTES_MAX),
@@ -285,17 +292,21 @@ fn encode_reply(mut reply: Message, query: &Message, transport: Transport) -> Ve
     bytes
 }
 
-/// The running tasks, with a count for each client. Invariant: `clients` counts exactly these tasks.
+/// The running tasks, with a count for each client. Invariant: `count_by_client` counts exactly these tasks.
 #[derive(Debug, Default)]
 struct Tasks {
     tasks: JoinSet<IpAddr>,
-    clients: BTreeMap<IpAddr, usize>,
+    count_by_client: BTreeMap<IpAddr, usize>,
 }
 
 impl Tasks {
     /// Starts a task for a client. Returns false if a limit is reached.
     fn start(&mut self, client: IpAddr, work: impl Future<Output = ()> + Send + 'static) -> bool {
-        let client_tasks = self.clients.get(&client).copied().unwrap_or_default();
+        let client_tasks = self
+            .count_by_client
+            .get(&client)
+            .copied()
+            .unwrap_or_default();
         let limit = if client_tasks < TASKS_PER_CLIENT_MIN {
             TASKS_HARD_MAX
         } else {
@@ -304,7 +315,7 @@ impl Tasks {
         if self.tasks.len() >= limit || client_tasks >= TASKS_PER_CLIENT_MAX {
             return false;
         }
-        self.clients.insert(client, client_tasks + 1);
+        self.count_by_client.insert(client, client_tasks + 1);
         self.tasks.spawn(async move {
             work.await;
             client
@@ -318,10 +329,10 @@ impl Tasks {
             return std::future::pending().await;
         };
         let client = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-        let client_tasks = self.clients.entry(client).or_default();
+        let client_tasks = self.count_by_client.entry(client).or_default();
         *client_tasks -= 1;
         if *client_tasks == 0 {
-            self.clients.remove(&client);
+            self.count_by_client.remove(&client);
         }
     }
 }

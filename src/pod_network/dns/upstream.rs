@@ -53,7 +53,7 @@ impl Upstream {
                     tracing::warn!(path = %path.display(), %error, "cannot read the list of the host's name servers");
                     String::new()
                 });
-                name_servers(&text)
+                parse_name_servers(&text)
             }
         };
         servers.retain(|server| server.ip() != own_address);
@@ -68,7 +68,7 @@ impl Upstream {
         query: &[u8],
         transport: Transport,
     ) -> Option<Vec<u8>> {
-        let mut failure = None;
+        let mut error_response = None;
         for server in self.servers(own_address) {
             let exchange = async {
                 match transport {
@@ -77,19 +77,19 @@ impl Upstream {
                 }
             };
             match tokio::time::timeout(SERVER_TIMEOUT, exchange).await {
-                Ok(Ok(answer)) if is_failure(&answer) => failure = Some(answer),
+                Ok(Ok(answer)) if is_error_response(&answer) => error_response = Some(answer),
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => tracing::debug!(%server, %error, "a name server cannot be asked"),
                 Err(_) => tracing::debug!(%server, "a name server does not answer"),
             }
         }
-        failure
+        error_response
     }
 }
 
 /// Parses the lines `nameserver ADDRESS`. If there are no such lines, returns `127.0.0.1`, as the C library does.
-fn name_servers(text: &str) -> Vec<SocketAddr> {
-    let server = |line: &str| {
+fn parse_name_servers(text: &str) -> Vec<SocketAddr> {
+    let parse_line = |line: &str| {
         let mut words = line.split_ascii_whitespace();
         let address = words
             .next()
@@ -97,7 +97,7 @@ fn name_servers(text: &str) -> Vec<SocketAddr> {
             .and(words.next())?;
         Some(SocketAddr::new(address.parse().ok()?, PORT))
     };
-    let mut servers: Vec<_> = text.lines().filter_map(server).collect();
+    let mut servers: Vec<_> = text.lines().filter_map(parse_line).collect();
     if servers.is_empty() {
         servers.push((Ipv4Addr::LOCALHOST, PORT).into());
     }
@@ -105,17 +105,18 @@ fn name_servers(text: &str) -> Vec<SocketAddr> {
 }
 
 /// Whether a response is SERVFAIL, NOTIMP or REFUSED, so that the next server should be tried.
-fn is_failure(answer: &[u8]) -> bool {
+fn is_error_response(answer: &[u8]) -> bool {
     const SERVER_FAILURE: u8 = 2;
     const NOT_IMPLEMENTED: u8 = 4;
     const REFUSED: u8 = 5;
-    [SERVER_FAILURE, NOT_IMPLEMENTED, REFUSED].contains(&(answer[3] & 0xf))
+    let response_code = answer[3] & 0xf;
+    [SERVER_FAILURE, NOT_IMPLEMENTED, REFUSED].contains(&response_code)
 }
 
 /// Whether a message is a response with the same id as the query.
 fn is_response_to(answer: &[u8], query: &[u8]) -> bool {
-    const RESPONSE: u8 = 0x80;
-    answer.len() >= HEADER_BYTES && answer[..2] == query[..2] && answer[2] & RESPONSE != 0
+    const RESPONSE_FLAG: u8 = 0x80;
+    answer.len() >= HEADER_BYTES && answer[..2] == query[..2] && answer[2] & RESPONSE_FLAG != 0
 }
 
 async fn query_by_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -170,13 +171,13 @@ mod tests {
 
     #[test]
     fn name_servers_are_read_as_the_c_library_does() {
-        let text = "# nameserver 1.1.1.1\nsearch example.org\nnameserver 10.0.0.1\nnameserver\tfd00::1 # both\nnameserver x\n";
+        let text = "# nameserver 1.1.1.1\nsearch example.org\nnameserver 10.0.0.1\nnameserver\tfd00::1 # a comment\nnameserver x\n";
         let expected: [SocketAddr; 2] = [
             "10.0.0.1:53".parse().unwrap(),
             "[fd00::1]:53".parse().unwrap(),
         ];
-        assert_eq!(name_servers(text), expected);
-        assert_eq!(name_servers(""), ["127.0.0.1:53".parse().unwrap()]);
+        assert_eq!(parse_name_servers(text), expected);
+        assert_eq!(parse_name_servers(""), ["127.0.0.1:53".parse().unwrap()]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ impl Attributes {
     /// Adds raw bytes as a value. The value must be shorter than 64 KiB, which is netlink's limit.
     pub fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
         let length = u16::try_from(HEADER_BYTES + value.len())
-            .expect("values are split before they reach 64 KiB");
+            .expect("the caller must keep a value below 64 KiB");
         self.0.extend(length.to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
         self.0.extend(value);
@@ -106,8 +106,8 @@ impl<'a> ReceivedAttributes<'a> {
 
 /// Splits a response into its body (the fixed-size struct at its start) and the attributes after the body.
 pub fn body_and_attributes(response: &[u8], body_bytes: usize) -> (&[u8], ReceivedAttributes<'_>) {
-    let (fixed, rest) = response.split_at(body_bytes.min(response.len()));
-    (fixed, ReceivedAttributes(rest))
+    let (body, rest) = response.split_at(body_bytes.min(response.len()));
+    (body, ReceivedAttributes(rest))
 }
 
 #[cfg(test)]
@@ -118,19 +118,24 @@ mod tests {
     fn attributes_are_read_as_they_were_written() {
         let inner = Attributes::new().text(1, "eth0").big_endian(2, 7);
         let written = Attributes::new().bytes(9, &[1]).nested(3, &inner);
-        let (_, read) = body_and_attributes(written.as_bytes(), 0);
-        assert_eq!(read.get(9), Some(&[1_u8][..]));
-        assert_eq!(read.inner(3).text(1), Some("eth0"));
-        assert_eq!(read.inner(3).big_endian(2), Some(7));
-        assert_eq!(read.get(4), None);
+        let (_, received) = body_and_attributes(written.as_bytes(), 0);
+        assert_eq!(received.get(9), Some(&[1_u8][..]));
+        assert_eq!(received.inner(3).text(1), Some("eth0"));
+        assert_eq!(received.inner(3).big_endian(2), Some(7));
+        assert_eq!(received.get(4), None);
     }
 
     #[test]
-    fn attributes_that_are_cut_off_end_the_list() {
+    fn a_truncated_last_attribute_is_skipped() {
+        const ATTRIBUTE_BYTES: usize = 8;
         let written = Attributes::new().number(1, 5).number(2, 6);
         for length in 0..written.as_bytes().len() {
-            let (_, read) = body_and_attributes(&written.as_bytes()[..length], 0);
-            assert_eq!(read.iter().count(), length / 8, "of {length} bytes");
+            let (_, received) = body_and_attributes(&written.as_bytes()[..length], 0);
+            assert_eq!(
+                received.iter().count(),
+                length / ATTRIBUTE_BYTES,
+                "cut at {length}"
+            );
         }
     }
 }

@@ -1,7 +1,12 @@
-//! The expressions of nftables rules. Each function builds one instruction, named as `nft --debug=netlink` prints it.
+//! The expressions of nftables rules. An expression is one instruction, as `nft --debug=netlink` prints it. Each
+//! function builds one or a few of them.
 //!
-//! Instructions work on 16 registers, numbered 0 to 15, of four bytes each. Consecutive fields of a key use consecutive registers.
-//! An IPv6 address takes four registers.
+//! Instructions work on 16 registers, numbered 0 to 15, of four bytes each. Consecutive fields of a key use consecutive
+//! registers. An IPv6 address takes four registers. A parameter `scratch` is a register that the expressions may
+//! overwrite.
+//!
+//! In a call such as `.big_endian(1, …)`, the first number is the attribute's kind. Each expression has its own kinds, which
+//! linux/netfilter/nf_tables.h lists as `NFTA_PAYLOAD_…`, `NFTA_CMP_…` and so on.
 
 use std::net::IpAddr;
 
@@ -28,9 +33,9 @@ impl Expression {
 pub struct Register(pub u32);
 
 impl Register {
-    /// Given that an address is stored starting at this register, returns the first register after the address.
+    /// Returns the first free register after an address that starts in this register.
     pub fn after_address(self, family: IpFamily) -> Self {
-        Self(self.0 + u32::from(family.bytes()) / 4)
+        Self(self.0 + u32::from(family.address_bytes()) / 4)
     }
 
     /// The kernel's number for this register. The numbers start at `NFT_REG32_00`, which is 8.
@@ -104,11 +109,12 @@ pub fn both_addresses(family: IpFamily, to: Register) -> [Expression; 2] {
     ]
 }
 
-/// Loads the key for looking up a port in a map. The key consists of the destination address (only if `address` is set),
-/// the protocol, and the destination port. Also returns the next free register.
-pub fn port_key(address: Option<IpFamily>, to: Register) -> (Vec<Expression>, Register) {
-    let protocol = address.map_or(to, |family| to.after_address(family));
-    let mut key = Vec::from_iter(address.map(|family| payload(Part::Destination(family), to)));
+/// Loads the key for looking up a port in a map. The key consists of the destination address (only if `address_family`
+/// is set), the protocol, and the destination port. Also returns the next free register.
+pub fn port_key(address_family: Option<IpFamily>, to: Register) -> (Vec<Expression>, Register) {
+    let protocol = address_family.map_or(to, |family| to.after_address(family));
+    let load_address = address_family.map(|family| payload(Part::Destination(family), to));
+    let mut key = Vec::from_iter(load_address);
     key.push(meta(Meta::Protocol, protocol));
     key.push(payload(Part::DestinationPort, Register(protocol.0 + 1)));
     (key, Register(protocol.0 + 2))
@@ -156,29 +162,38 @@ pub fn set_mark(from: Register) -> Expression {
 
 /// Matches if a register starts with these bytes.
 pub fn equal(register: Register, bytes: &[u8]) -> Expression {
-    compare(register, 0, bytes)
+    compare(register, Operator::Equal, bytes)
 }
 
 /// Matches if a register does not start with these bytes.
 pub fn differs(register: Register, bytes: &[u8]) -> Expression {
-    compare(register, 1, bytes)
+    compare(register, Operator::NotEqual, bytes)
 }
 
 /// Matches if the number in the register's first bytes is greater than or equal to `bytes`.
 pub fn at_least(register: Register, bytes: &[u8]) -> Expression {
-    compare(register, 5, bytes)
+    compare(register, Operator::AtLeast, bytes)
 }
 
 /// Matches if the number in the register's first bytes is less than or equal to `bytes`.
 pub fn at_most(register: Register, bytes: &[u8]) -> Expression {
-    compare(register, 3, bytes)
+    compare(register, Operator::AtMost, bytes)
 }
 
-fn compare(register: Register, operator: u32, bytes: &[u8]) -> Expression {
+/// The operator of a comparison (`NFT_CMP_…`).
+#[derive(Clone, Copy)]
+enum Operator {
+    Equal = 0,
+    NotEqual = 1,
+    AtMost = 3,
+    AtLeast = 5,
+}
+
+fn compare(register: Register, operator: Operator, bytes: &[u8]) -> Expression {
     let value = Attributes::new().bytes(1, bytes);
     let data = Attributes::new()
         .big_endian(1, register.number())
-        .big_endian(2, operator);
+        .big_endian(2, operator as u32);
     Expression::new("cmp", &data.nested(3, &value))
 }
 
@@ -210,7 +225,7 @@ pub fn hash(family: IpFamily, from: Register, modulus: u32, to: Register) -> Exp
     let data = Attributes::new()
         .big_endian(1, from.number())
         .big_endian(2, to.number())
-        .big_endian(3, family.bytes().into());
+        .big_endian(3, family.address_bytes().into());
     Expression::new("hash", &data.big_endian(4, modulus).big_endian(5, SEED))
 }
 
@@ -255,7 +270,7 @@ pub fn lookup_absent(set: &str, key: Register) -> Expression {
     )
 }
 
-/// Looks up the key that begins at `key`, and loads its value at `to`. The rule ends if the map lacks the key.
+/// Looks up a key in the map named `set`, and loads the value into `to`. The rule ends if the map lacks the key.
 pub fn map(set: &str, key: Register, to: Register) -> Expression {
     let data = Attributes::new().text(1, set).big_endian(2, key.number());
     Expression::new("lookup", &data.big_endian(3, to.number()))
@@ -263,13 +278,13 @@ pub fn map(set: &str, key: Register, to: Register) -> Expression {
 
 /// Applies the map's verdict for the key that begins in a register. Evaluation continues if the key is missing.
 pub fn verdict_map(set: &str, key: Register) -> Expression {
-    const VERDICT: u32 = 0;
+    const VERDICT_REGISTER: u32 = 0;
     Expression::new(
         "lookup",
         &Attributes::new()
             .text(1, set)
             .big_endian(2, key.number())
-            .big_endian(3, VERDICT),
+            .big_endian(3, VERDICT_REGISTER),
     )
 }
 
@@ -302,14 +317,14 @@ pub fn keep_source(family: IpFamily, scratch: Register) -> [Expression; 2] {
 }
 
 /// Lowers the segment size that a TCP connection announces (MSS), so that its packets have at most `mtu` bytes.
-pub fn limit_segments(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 2] {
-    const OF_TCP: u32 = 1;
+pub fn clamp_mss(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 2] {
+    const TCP_OPTION: u32 = 1;
     const MSS: u8 = 2;
-    let headers = match family {
+    let header_bytes = match family {
         IpFamily::V4 => 40,
         IpFamily::V6 => 60,
     };
-    let size = Attributes::new().bytes(1, &((mtu - headers) as u16).to_be_bytes());
+    let size = Attributes::new().bytes(1, &((mtu - header_bytes) as u16).to_be_bytes());
     let load = Attributes::new()
         .big_endian(1, scratch.number())
         .nested(2, &size);
@@ -318,7 +333,9 @@ pub fn limit_segments(family: IpFamily, mtu: u32, scratch: Register) -> [Express
         .bytes(2, &[MSS])
         .big_endian(3, 2)
         .big_endian(4, 2);
-    let write = option.big_endian(6, OF_TCP).big_endian(7, scratch.number());
+    let write = option
+        .big_endian(6, TCP_OPTION)
+        .big_endian(7, scratch.number());
     [
         Expression::new("immediate", &load),
         Expression::new("exthdr", &write),
@@ -366,7 +383,8 @@ pub fn source_is_forged(scratch: Register) -> [Expression; 2] {
     ]
 }
 
-/// Looks up one of the packet's addresses in the routing table.
+/// Looks up one of the packet's addresses in the routing table (FIB). `flags` select the address, and `result` selects
+/// what is loaded.
 fn fib(result: u32, flags: u32, to: Register) -> Expression {
     let data = Attributes::new()
         .big_endian(1, to.number())
@@ -406,6 +424,7 @@ pub fn verdict(verdict: &Verdict) -> Expression {
 
 /// Encodes a verdict, for use in a rule or as a map's value.
 pub fn verdict_data(verdict: &Verdict) -> Attributes {
+    // The codes are the kernel's `NF_DROP`, `NF_ACCEPT`, `NFT_RETURN`, `NFT_JUMP` and `NFT_GOTO`.
     let (code, chain) = match verdict {
         Verdict::Drop => (0, None),
         Verdict::Accept => (1, None),

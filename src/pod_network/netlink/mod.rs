@@ -1,8 +1,8 @@
 //! A netlink client, which configures the kernel's networking without the programs `ip`, `nft` or `conntrack`.
 //!
 //! One small encoder serves routes, nftables and connection tracking. Existing crates did not fit: `rtnetlink` is
-//! asynchronous and adds fifteen crates, and `netlink-packet-netfilter` 0.4 lacks `nat`, `masq`, `fib` and `numgen`.
-//! Subscribing to kernel events is not supported.
+//! asynchronous and adds fifteen crates, and `netlink-packet-netfilter` 0.4 lacks the nftables expressions `nat`,
+//! `masq`, `fib` and `numgen`. Subscribing to kernel events is not supported.
 
 mod attributes;
 pub mod expression;
@@ -10,4 +10,4 @@ pub mod nftables;
 mod socket;
 
 pub use attributes::{Attributes, ReceivedAttributes, body_and_attributes};
-pub use socket::{Family, Message, NetlinkError, Socket, flags};
+pub use socket::{Message, NetlinkError, NetlinkFamily, Socket, flags};

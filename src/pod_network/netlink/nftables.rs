@@ -8,15 +8,17 @@ use rustix::io::Errno;
 
 use super::expression::{Expression, Verdict, verdict_data};
 use super::{
-    Attributes, Family, Message, NetlinkError, ReceivedAttributes, Socket, body_and_attributes,
-    flags,
+    Attributes, Message, NetlinkError, NetlinkFamily, ReceivedAttributes, Socket,
+    body_and_attributes, flags,
 };
 use crate::address::IpFamily;
 
-const NFTABLES: u16 = 10;
+/// `NFNL_SUBSYS_NFTABLES`.
+const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 
+/// Kinds of messages. The modules after this one list the attributes of chains, rules, sets and elements.
 mod kind {
     pub const NEW_TABLE: u16 = 0;
     pub const GET_TABLE: u16 = 1;
@@ -33,14 +35,18 @@ mod kind {
     pub const GET_GENERATION: u16 = 16;
 }
 
-/// `TABLE` holds the name of an object's table. `NAME` holds the name of a set, or of the chain that a rule belongs to.
+/// The attribute that names an object's table.
 const TABLE: u16 = 1;
+/// The attribute that names a set, or the chain that a rule belongs to.
 const NAME: u16 = 2;
 
 mod chain {
     pub const NAME: u16 = 3;
     pub const HOOK: u16 = 4;
     pub const TYPE: u16 = 7;
+    /// Within [`HOOK`].
+    pub const HOOK_POINT: u16 = 1;
+    pub const HOOK_PRIORITY: u16 = 2;
 }
 
 mod rule {
@@ -80,14 +86,14 @@ pub struct Hook {
     /// `filter` or `nat`.
     pub kind: &'static str,
     /// The netfilter hook point.
-    pub point: Point,
+    pub point: HookPoint,
     /// Chains with a lower priority run first.
     pub priority: i32,
 }
 
 /// A netfilter hook point (`NF_INET_…`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Point {
+pub enum HookPoint {
     /// The packet has just arrived.
     PreRouting = 0,
     /// The packet is for this machine.
@@ -115,9 +121,9 @@ pub enum Field {
     Mark,
 }
 
-/// What a set maps its keys to.
+/// The type of the values to which a set maps its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Values {
+pub enum ValueType {
     /// No values: a plain set.
     None,
     /// Fields, to be read into registers.
@@ -129,11 +135,11 @@ pub enum Values {
 /// The value of an element.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
-    /// In a set without values.
+    /// No value, because the element belongs to a plain set.
     None,
     /// Fields, each padded to four bytes.
     Fields(Vec<u8>),
-    /// For [`Values::Verdicts`].
+    /// A verdict, in a map of the type [`ValueType::Verdicts`].
     Verdict(Verdict),
 }
 
@@ -150,15 +156,21 @@ pub struct Transaction {
 
 fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> Message {
     Message::new(
-        NFTABLES << 8 | kind,
+        SUBSYSTEM << 8 | kind,
         flags,
         &[family.number(), 0, 0, 0],
         attributes,
     )
 }
 
-/// Returns the combined type of `fields`, and their total length in bytes. Each field takes six bits of the combined type.
-fn type_of(family: IpFamily, fields: &[Field]) -> (u32, u32) {
+/// The attributes of a response. They follow `struct nfgenmsg`, which has four bytes.
+fn attributes_of(response: &[u8]) -> ReceivedAttributes<'_> {
+    body_and_attributes(response, 4).1
+}
+
+/// Returns the combined type of `fields`, and their total length in bytes. Each field takes six bits of the combined type,
+/// which hold `nft`'s number for the field's data type.
+fn type_and_length(family: IpFamily, fields: &[Field]) -> (u32, u32) {
     fields.iter().fold((0, 0), |(combined, length), field| {
         let (field_type, bytes) = match (field, family) {
             (Field::Address, IpFamily::V4) => (7, 4),
@@ -228,8 +240,8 @@ impl Transaction {
         let mut attributes = self.table_attribute().text(chain::NAME, name);
         if let Some(hook) = hook {
             let hook_attributes = Attributes::new()
-                .big_endian(1, hook.point as u32)
-                .big_endian(2, hook.priority as u32);
+                .big_endian(chain::HOOK_POINT, hook.point as u32)
+                .big_endian(chain::HOOK_PRIORITY, hook.priority as u32);
             attributes = attributes
                 .nested(chain::HOOK, &hook_attributes)
                 .text(chain::TYPE, hook.kind);
@@ -297,26 +309,30 @@ impl Transaction {
 
     /// Adds a set, or a map if it has values.
     #[must_use]
-    pub fn add_set(mut self, name: &str, key: &[Field], values: Values) -> Self {
-        let id = self.messages.len() as u32 + 1; // any number that is new in this transaction
-        let set_flags = if values == Values::None { 0 } else { set::MAP };
+    pub fn add_set(mut self, name: &str, key: &[Field], values: ValueType) -> Self {
+        let id = self.messages.len() as u32 + 1; // must be unique within this transaction
+        let set_flags = if values == ValueType::None {
+            0
+        } else {
+            set::MAP
+        };
         let mut attributes = self
             .table_attribute()
             .text(NAME, name)
             .big_endian(set::FLAGS, set_flags);
-        let (kind, length) = type_of(self.family, key);
+        let (kind, length) = type_and_length(self.family, key);
         attributes = attributes
             .big_endian(set::KEY_TYPE, kind)
             .big_endian(set::KEY_LENGTH, length);
         match values {
-            Values::None => {}
-            Values::Fields(fields) => {
-                let (kind, length) = type_of(self.family, fields);
+            ValueType::None => {}
+            ValueType::Fields(fields) => {
+                let (kind, length) = type_and_length(self.family, fields);
                 attributes = attributes
                     .big_endian(set::DATA_TYPE, kind)
                     .big_endian(set::DATA_LENGTH, length);
             }
-            Values::Verdicts => {
+            ValueType::Verdicts => {
                 attributes = attributes
                     .big_endian(set::DATA_TYPE, VERDICT_TYPE)
                     .big_endian(set::DATA_LENGTH, 0);
@@ -376,7 +392,7 @@ impl Transaction {
 
 /// Encodes a rule's comment as `nft` does: the kind 0, the length, the text, and a zero byte.
 fn comment_userdata(comment: &str) -> Vec<u8> {
-    let length = u8::try_from(comment.len() + 1).expect("comments are short constants");
+    let length = u8::try_from(comment.len() + 1).expect("a comment must be shorter than 255 bytes");
     [&[0, length], comment.as_bytes(), &[0]].concat()
 }
 
@@ -387,7 +403,7 @@ pub struct Nftables(Socket);
 impl Nftables {
     /// Opens a netlink socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Errno> {
-        Socket::open(Family::Netfilter).map(Self)
+        Socket::open(NetlinkFamily::Netfilter).map(Self)
     }
 
     /// Makes all of a transaction's changes, or none.
@@ -401,7 +417,7 @@ impl Nftables {
         transactions: impl IntoIterator<Item = Transaction>,
     ) -> Result<(), NetlinkError> {
         let batch_marker = |kind| {
-            let [high, low] = NFTABLES.to_be_bytes();
+            let [high, low] = SUBSYSTEM.to_be_bytes();
             Message::new(kind, 0, &[0, 0, high, low], &Attributes::new())
         };
         let mut messages: Vec<_> = transactions
@@ -412,13 +428,14 @@ impl Nftables {
             return Ok(());
         };
         messages.insert(0, batch_marker(BATCH_BEGIN));
-        messages.push(last.acknowledged());
+        messages.push(last.with_ack());
         messages.push(batch_marker(BATCH_END));
         self.0.perform(&messages)
     }
 
     /// The nftables generation, which changes whenever any process changes any rule.
     pub fn generation(&mut self) -> Result<u32, Errno> {
+        const GENERATION_ID: u16 = 1;
         let responses = self.0.query(&message(
             IpFamily::V4, // the family does not matter: all families share one generation
             kind::GET_GENERATION,
@@ -427,7 +444,7 @@ impl Nftables {
         ))?;
         let generation = responses
             .first()
-            .and_then(|response| body_and_attributes(response, 4).1.big_endian(1));
+            .and_then(|response| attributes_of(response).big_endian(GENERATION_ID));
         generation.ok_or(Errno::NODATA)
     }
 
@@ -439,12 +456,7 @@ impl Nftables {
             flags::DUMP,
             &Attributes::new(),
         ))?;
-        let name = |response: &Vec<u8>| {
-            body_and_attributes(response, 4)
-                .1
-                .text(TABLE)
-                .map(str::to_owned)
-        };
+        let name = |response: &Vec<u8>| attributes_of(response).text(TABLE).map(str::to_owned);
         Ok(responses.iter().filter_map(name).collect())
     }
 
@@ -471,7 +483,7 @@ impl Nftables {
     ) -> Result<Vec<u64>, Errno> {
         let responses = self.rules(family, table, chain)?;
         let handle = |response: &Vec<u8>| {
-            let (_, attributes) = body_and_attributes(response, 4);
+            let attributes = attributes_of(response);
             let has_comment =
                 attributes.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
             let handle = attributes.get(rule::HANDLE)?.try_into().ok()?;
@@ -493,7 +505,7 @@ impl Nftables {
         let responses = self.rules(family, table, chain)?;
         let lists = responses
             .iter()
-            .map(|response| body_and_attributes(response, 4).1.inner(rule::EXPRESSIONS));
+            .map(|response| attributes_of(response).inner(rule::EXPRESSIONS));
         let packets = |(_, item): (u16, &[u8])| {
             let (_, expression) = body_and_attributes(item, 0);
             expression.text(KIND).filter(|kind| *kind == "counter")?;
@@ -531,7 +543,7 @@ impl Nftables {
             };
         let lists = responses
             .iter()
-            .map(|response| body_and_attributes(response, 4).1.inner(element::ELEMENTS));
+            .map(|response| attributes_of(response).inner(element::ELEMENTS));
         let items = lists
             .flat_map(ReceivedAttributes::iter)
             .map(|(_, item)| body_and_attributes(item, 0).1);

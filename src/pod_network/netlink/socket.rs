@@ -27,8 +27,9 @@ pub mod flags {
 
 /// The header's length.
 const HEADER_BYTES: usize = 16;
-/// The kinds of responses that every protocol has.
+/// The kind of response that reports an error. With the error number 0, it is an acknowledgement.
 const ERROR: u16 = 2;
+/// The kind of response that ends a dump.
 const DONE: u16 = 3;
 /// The flag for a dump (a listing of all objects) that was interrupted by a change and may be incomplete.
 const INTERRUPTED: u16 = 0x10;
@@ -42,12 +43,12 @@ pub const SEND_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 
 /// Which part of the kernel a socket talks to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Family {
+pub enum NetlinkFamily {
     /// Links, addresses, routes, neighbours.
     Route,
     /// nftables and tracked connections.
     Netfilter,
-    /// WireGuard, among others.
+    /// Generic netlink, which WireGuard uses.
     Generic,
 }
 
@@ -76,7 +77,7 @@ impl Message {
 
     /// Requests an acknowledgement on success too.
     #[must_use]
-    pub fn acknowledged(mut self) -> Self {
+    pub fn with_ack(mut self) -> Self {
         self.flags |= flags::ACK;
         self
     }
@@ -91,7 +92,7 @@ impl Message {
         out.extend(self.kind.to_ne_bytes());
         out.extend(self.flags.to_ne_bytes());
         out.extend(sequence.to_ne_bytes());
-        out.extend(0_u32.to_ne_bytes()); // the sender's port: the kernel knows it
+        out.extend(0_u32.to_ne_bytes()); // the sender's port id, which the kernel does not need
         out.extend(&self.content); // needs no padding: its length is a multiple of four
     }
 }
@@ -101,14 +102,17 @@ impl Message {
 #[error("{errno}")]
 pub struct NetlinkError {
     /// The index of the failed message among those sent together.
-    pub message: usize,
+    pub message_index: usize,
     /// The error number.
     pub errno: Errno,
 }
 
 impl From<Errno> for NetlinkError {
     fn from(errno: Errno) -> Self {
-        Self { message: 0, errno }
+        Self {
+            message_index: 0,
+            errno,
+        }
     }
 }
 
@@ -122,11 +126,11 @@ pub struct Socket {
 
 impl Socket {
     /// Opens a socket in the calling thread's network namespace.
-    pub fn open(family: Family) -> Result<Self, Errno> {
+    pub fn open(family: NetlinkFamily) -> Result<Self, Errno> {
         let protocol = match family {
-            Family::Route => None,
-            Family::Netfilter => Some(netlink::NETFILTER),
-            Family::Generic => Some(netlink::GENERIC),
+            NetlinkFamily::Route => None,
+            NetlinkFamily::Netfilter => Some(netlink::NETFILTER),
+            NetlinkFamily::Generic => Some(netlink::GENERIC),
         };
         let socket = rustix::net::socket_with(
             AddressFamily::NETLINK,
@@ -158,13 +162,16 @@ impl Socket {
         let mut is_acknowledged = false;
         while let Some(responses) = self.receive(RecvFlags::DONTWAIT)? {
             for response in Responses(&responses) {
-                let message = response.sequence.wrapping_sub(first_sequence) as usize;
-                if response.kind != ERROR || message >= messages.len() {
+                let message_index = response.sequence.wrapping_sub(first_sequence) as usize;
+                if response.kind != ERROR || message_index >= messages.len() {
                     continue; // a leftover response that an earlier failed call did not read
                 }
-                is_acknowledged |= Some(message) == last_ack_index;
+                is_acknowledged |= Some(message_index) == last_ack_index;
                 if let Some(errno) = response.errno() {
-                    first_error.get_or_insert(NetlinkError { message, errno });
+                    first_error.get_or_insert(NetlinkError {
+                        message_index,
+                        errno,
+                    });
                 }
             }
         }
@@ -212,7 +219,7 @@ impl Socket {
             message.write(self.sequence, &mut bytes);
         }
         if bytes.len() > SEND_BUFFER_BYTES {
-            // Grow the buffer. The Services of one Kubernetes namespace can be this large, and must not block all updates.
+            // Grow the buffer. Otherwise one user with very many Services could make every update of the table fail.
             sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())?;
         }
         rustix::io::retry_on_intr(|| rustix::net::send(&self.socket, &bytes, SendFlags::empty()))?;
@@ -257,13 +264,13 @@ impl<'a> Iterator for Responses<'a> {
 
     fn next(&mut self) -> Option<Response<'a>> {
         let header = self.0.get(..HEADER_BYTES)?;
-        let word = |at: usize| [header[at], header[at + 1], header[at + 2], header[at + 3]];
+        let four_bytes = |at: usize| [header[at], header[at + 1], header[at + 2], header[at + 3]];
         // An error response contains a copy of the request, which may be cut off by the buffer. Only its start is needed.
-        let length = (u32::from_ne_bytes(word(0)) as usize).clamp(HEADER_BYTES, self.0.len());
+        let length = (u32::from_ne_bytes(four_bytes(0)) as usize).clamp(HEADER_BYTES, self.0.len());
         let response = Response {
             kind: u16::from_ne_bytes([header[4], header[5]]),
             flags: u16::from_ne_bytes([header[6], header[7]]),
-            sequence: u32::from_ne_bytes(word(8)),
+            sequence: u32::from_ne_bytes(four_bytes(8)),
             content: &self.0[HEADER_BYTES..length],
         };
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();

@@ -9,8 +9,8 @@ use crate::netlink::expression::{
     differs, dnat, equal, hash, map, masquerade, meta, payload, port_key, random, reject, reset,
     set_mark, verdict, verdict_map,
 };
-use crate::netlink::nftables::{Field, Hook, Point, Transaction, Values};
-use crate::slots::{EXACT_MAX, SLOTS_MAX, STICKY_MIN};
+use crate::netlink::nftables::{Field, Hook, HookPoint, Transaction, ValueType};
+use crate::slots::{ONE_SLOT_EACH_MAX, SLOTS_MAX, STICKY_SLOTS_MIN};
 
 /// The chain that is written last. If this chain exists, the table counts as loaded.
 pub const LAST_CHAIN: &str = "output_nobody";
@@ -22,19 +22,19 @@ const MASQUERADE_MARK: u32 = 0x4000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressKind {
     /// A ClusterIP. Only nodes and pods connect to it.
-    Inside,
+    ClusterIp,
     /// An external IP or a load balancer's address. Answers to clients outside must come back through this node.
-    Outside,
+    External,
     /// A node port, at all addresses of the machine. Answers must come back through this node, too.
-    Node,
+    NodePort,
 }
 
 /// The name of the chain that picks one of a Service's slots, e.g. `node-pick-3`. Each slot holds an endpoint.
 pub fn chain_name(slots: usize, sticky: bool, kind: AddressKind) -> String {
     let prefix = match kind {
-        AddressKind::Inside => "",
-        AddressKind::Outside => "outside-",
-        AddressKind::Node => "node-",
+        AddressKind::ClusterIp => "",
+        AddressKind::External => "outside-",
+        AddressKind::NodePort => "node-",
     };
     let method = if sticky { "stick" } else { "pick" };
     format!("{prefix}{method}-{slots}")
@@ -45,50 +45,60 @@ const R0: Register = Register(0);
 /// The whole table, without any Service.
 pub fn base_table(range: Range) -> Transaction {
     use Field::{Address, Mark, Port, Protocol};
-    let endpoint = Values::Fields(&[Address, Port]);
+    let endpoint = ValueType::Fields(&[Address, Port]);
     let mut table = Transaction::new(range.family(), TABLE)
         .recreate_table()
-        .add_set(SERVICES, &[Address, Protocol, Port], Values::Verdicts)
+        .add_set(SERVICES, &[Address, Protocol, Port], ValueType::Verdicts)
         .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
-        .add_set(NODE_PORTS, &[Protocol, Port], Values::Verdicts)
+        .add_set(NODE_PORTS, &[Protocol, Port], ValueType::Verdicts)
         .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint);
-    let multi_slot_counts = || {
-        std::iter::successors(Some(2 * EXACT_MAX), |slots| {
+    // Above `ONE_SLOT_EACH_MAX`, the number of slots is always a power of two.
+    let large_slot_counts = || {
+        std::iter::successors(Some(2 * ONE_SLOT_EACH_MAX), |slots| {
             Some(slots * 2).filter(|slots| *slots <= SLOTS_MAX)
         })
     };
-    for kind in [AddressKind::Inside, AddressKind::Outside, AddressKind::Node] {
-        for slots in (1..=EXACT_MAX).chain(multi_slot_counts()) {
-            table = add_chain(table, slots, false, kind);
+    for kind in [
+        AddressKind::ClusterIp,
+        AddressKind::External,
+        AddressKind::NodePort,
+    ] {
+        for slots in (1..=ONE_SLOT_EACH_MAX).chain(large_slot_counts()) {
+            table = add_picking_chain(table, slots, false, kind);
         }
-        for slots in multi_slot_counts().filter(|slots| *slots >= STICKY_MIN) {
-            table = add_chain(table, slots, true, kind);
+        for slots in large_slot_counts().filter(|slots| *slots >= STICKY_SLOTS_MIN) {
+            table = add_picking_chain(table, slots, true, kind);
         }
     }
     add_hooks(table, range)
 }
 
-/// Adds the chain for Services that have this number of slots.
-fn add_chain(table: Transaction, slots: usize, sticky: bool, kind: AddressKind) -> Transaction {
+/// Adds the chain that picks one of `slots` slots: by the client's address if `sticky` is true, otherwise at random.
+fn add_picking_chain(
+    table: Transaction,
+    slots: usize,
+    sticky: bool,
+    kind: AddressKind,
+) -> Transaction {
     let name = chain_name(slots, sticky, kind);
     let mut table = table.add_chain(&name, None);
-    if kind != AddressKind::Inside {
+    if kind != AddressKind::ClusterIp {
         table = table.add_rule(&name, &set_masquerade_bit(MASQUERADE_MARK));
     }
-    if kind == AddressKind::Outside {
-        let inside = chain_name(slots, sticky, AddressKind::Inside);
-        return table.add_rule(&name, &[verdict(&Verdict::Goto(inside))]);
+    if kind == AddressKind::External {
+        let cluster_ip_chain = chain_name(slots, sticky, AddressKind::ClusterIp);
+        return table.add_rule(&name, &[verdict(&Verdict::Goto(cluster_ip_chain))]);
     }
-    let is_node_port = kind == AddressKind::Node;
+    let is_node_port = kind == AddressKind::NodePort;
     let family = table.family();
-    let (mut key, slot) = port_key((!is_node_port).then_some(family), R0);
+    let (mut key, slot_register) = port_key((!is_node_port).then_some(family), R0);
     if sticky {
         key.extend([
-            payload(Part::Source(family), slot),
-            hash(family, slot, slots as u32, slot),
+            payload(Part::Source(family), slot_register),
+            hash(family, slot_register, slots as u32, slot_register),
         ]);
     } else {
-        key.push(random(slots as u32, slot));
+        key.push(random(slots as u32, slot_register));
     }
     let endpoints = if is_node_port {
         NODE_ENDPOINTS
@@ -103,8 +113,8 @@ fn add_chain(table: Transaction, slots: usize, sticky: bool, kind: AddressKind) 
 
 /// Sets the masquerade bit in a packet's mark if `bit` is [`MASQUERADE_MARK`], and clears it if `bit` is 0.
 fn set_masquerade_bit(bit: u32) -> [Expression; 3] {
-    let changed = bitwise(R0, &(!MASQUERADE_MARK).to_ne_bytes(), &bit.to_ne_bytes());
-    [meta(Meta::Mark, R0), changed, set_mark(R0)]
+    let change_bit = bitwise(R0, &(!MASQUERADE_MARK).to_ne_bytes(), &bit.to_ne_bytes());
+    [meta(Meta::Mark, R0), change_bit, set_mark(R0)]
 }
 
 /// Matches the first packet of a connection to a node port or an external address of a Service.
@@ -116,6 +126,8 @@ pub fn is_from_outside() -> [Expression; 3] {
     ]
 }
 
+/// Adds the chains that the kernel calls. The chain `serve` looks up a connection's Service. The chain `nobody` refuses
+/// connections to ClusterIPs that have no endpoints.
 fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let family = range.family();
     let hook = |kind, point, priority| {
@@ -127,8 +139,8 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     };
     let lookup_service =
         |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
-    let service = lookup_service(SERVICES, Some(family));
-    let node_port = [
+    let service_rule = lookup_service(SERVICES, Some(family));
+    let node_port_rule = [
         destination_is_local(family, R0),
         lookup_service(NODE_PORTS, None),
     ]
@@ -155,19 +167,19 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let jump: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
     table
         .add_chain("serve", None)
-        .add_rule("serve", &service)
-        .add_rule("serve", &node_port)
-        .add_chain("prerouting", hook("nat", Point::PreRouting, -100))
+        .add_rule("serve", &service_rule)
+        .add_rule("serve", &node_port_rule)
+        .add_chain("prerouting", hook("nat", HookPoint::PreRouting, -100))
         .add_rule("prerouting", &jump)
-        .add_chain("output", hook("nat", Point::Output, -100))
+        .add_chain("output", hook("nat", HookPoint::Output, -100))
         .add_rule("output", &jump)
-        .add_chain("postrouting", hook("nat", Point::PostRouting, 100))
+        .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100))
         .add_rule("postrouting", &masquerade_rule)
         .add_chain("nobody", None)
         .add_rule("nobody", &[meta(Meta::Protocol, R0), is_tcp, reset()])
         .add_rule("nobody", &[reject(family)])
-        .add_chain("forward_nobody", hook("filter", Point::Forward, 0))
+        .add_chain("forward_nobody", hook("filter", HookPoint::Forward, 0))
         .add_rule("forward_nobody", &refuse_rule)
-        .add_chain(LAST_CHAIN, hook("filter", Point::Output, 0))
+        .add_chain(LAST_CHAIN, hook("filter", HookPoint::Output, 0))
         .add_rule(LAST_CHAIN, &refuse_rule)
 }

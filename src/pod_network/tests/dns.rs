@@ -36,7 +36,7 @@ struct Node {
 impl Node {
     fn new(upstream: &[&str]) -> Self {
         let (node, outside) = Machine::node_and_outside();
-        let network = node.open("10.42.1.0/24", "a");
+        let network = node.open_network("10.42.1.0/24", "a");
         let pod = Machine::new();
         network.attach(&pod.path(), "pod", None).unwrap();
         let records = Arc::new(RwLock::new(DnsRecords::new(ZONE).unwrap()));
@@ -44,7 +44,7 @@ impl Node {
             .iter()
             .map(|server| server.parse().unwrap())
             .collect();
-        serve(
+        start_dns_server(
             &node,
             (network.gateway(), 53).into(),
             records.clone(),
@@ -66,7 +66,7 @@ impl Node {
             .set(&ServiceName::new("default", service), Some(dns_service));
     }
 
-    /// Resolves a name inside the pod with the C library.
+    /// Resolves a name inside the pod with the C library. Returns its addresses, or `unknown`.
     fn resolve(&self, name: &str) -> String {
         let text = resolv_conf(self.network.gateway(), "default", ZONE);
         let command = format!(
@@ -75,6 +75,7 @@ impl Node {
             text.replace('\n', "\\n")
         );
         let output = self.pod.sh(&command);
+        // `getent` prints each address three times, once for each socket type.
         let addresses: Vec<_> = output
             .lines()
             .filter(|line| !line.contains("DGRAM") && !line.contains("RAW"))
@@ -88,7 +89,7 @@ impl Node {
 }
 
 /// Runs a server until the tests end.
-fn serve(
+fn start_dns_server(
     node: &Machine,
     address: SocketAddr,
     records: Arc<RwLock<DnsRecords>>,
@@ -143,7 +144,7 @@ fn new_query(name: &str, kind: RecordType) -> Message {
 }
 
 fn query_by_udp(client: &Machine, server: &str, query: &Message) -> Message {
-    let socket = client.udp(server);
+    let socket = client.udp_to(server);
     socket.send(&query.to_vec().unwrap()).unwrap();
     let mut buffer = [0; 4096];
     let size = socket.recv(&mut buffer).unwrap();
@@ -209,8 +210,8 @@ fn a_pod_resolves_services_and_external_names_with_the_c_library() {
 #[test]
 fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
     let node = Node::new(&[]);
-    let endpoint = |last| DnsEndpoint {
-        address: [10, 42, 1, last].into(),
+    let endpoint = |last_octet| DnsEndpoint {
+        address: [10, 42, 1, last_octet].into(),
         hostname: None,
         ports: Vec::new(),
     };
@@ -232,7 +233,7 @@ fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
 }
 
 #[test]
-fn without_an_upstream_server_queries_fail_at_once() {
+fn queries_fail_at_once_if_no_upstream_server_listens() {
     let node = Node::new(&["198.51.100.2:53"]);
     let query = new_query("example.org.", RecordType::A);
     let answer = query_by_udp(&node.pod, "10.42.1.1:53", &query);
@@ -285,25 +286,25 @@ fn changes_of_the_hosts_resolver_are_followed() {
     let path = std::env::temp_dir().join(format!("kagero-resolv-{}.conf", std::process::id()));
     std::fs::write(&path, "").unwrap();
     let records = Arc::new(RwLock::new(DnsRecords::new(ZONE).unwrap()));
-    serve(
+    start_dns_server(
         &node,
         "127.0.0.1:5353".parse().unwrap(),
         records,
         Upstream::ResolvConf(path.clone()),
     );
     let query = new_query("example.org.", RecordType::A);
-    let ask = || {
+    let response_code = || {
         query_by_udp(&node, "127.0.0.1:5353", &query)
             .metadata
             .response_code
     };
     assert_eq!(
-        ask(),
+        response_code(),
         ResponseCode::ServFail,
         "the query should fail, because no server listens at the local port 53"
     );
     std::fs::write(&path, "nameserver 198.51.100.2\n").unwrap();
-    assert_eq!(ask(), ResponseCode::NoError);
+    assert_eq!(response_code(), ResponseCode::NoError);
     std::fs::remove_file(path).unwrap();
 }
 
@@ -313,7 +314,7 @@ fn malformed_messages_do_not_stop_the_server() {
     node.set_service("web", cluster_ip([10, 43, 0, 20]));
     let query = new_query("web.default.svc.cluster.local.", RecordType::A);
     let bytes = query.to_vec().unwrap();
-    let socket = node.pod.udp("10.42.1.1:53");
+    let socket = node.pod.udp_to("10.42.1.1:53");
     for length in 0..bytes.len() {
         socket.send(&bytes[..length]).unwrap();
     }

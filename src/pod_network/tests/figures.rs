@@ -1,4 +1,4 @@
-//! Benchmarks of the pod network. They check nothing. Run them on an idle machine, see README.md.
+//! Benchmarks of the pod network. They check nothing. Run them on an idle machine, as README.md describes.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![allow(
@@ -70,15 +70,18 @@ fn best_of_five(mut measure: impl FnMut() -> f64) -> f64 {
 #[test]
 #[ignore = "a benchmark, not a test"]
 fn figures_of_throughput() {
-    let (one, two) = Node::pair();
-    let gateway = two.network.gateway();
-    let services = two
+    let (remote_node, local_node) = Node::pair();
+    let gateway = local_node.network.gateway();
+    let services = local_node
         .machine
         .run(|| Services::open("10.43.0.0/16".parse().unwrap(), gateway));
-    let (local_pod, remote_pod) = (Machine::new(), &one.pod);
-    two.network.attach(&local_pod.path(), "near", None).unwrap();
+    let (local_pod, remote_pod) = (Machine::new(), &remote_node.pod);
+    local_node
+        .network
+        .attach(&local_pod.path(), "near", None)
+        .unwrap();
     let service = BTreeMap::from([(
-        binding(7),
+        service_binding(7),
         Backends {
             endpoints: [([10, 42, 2, 2].into(), 80)].into(),
             sticky: false,
@@ -90,23 +93,29 @@ fn figures_of_throughput() {
     };
     println!(
         "pod to pod on a node: {:.1} GB/s",
-        measure_throughput(&local_pod, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
+        measure_throughput(&local_pod, &local_node.pod, "0.0.0.0:80", "10.42.2.2:80")
     );
     println!(
         "the same through a Service: {:.1} GB/s",
-        measure_throughput(&local_pod, &two.pod, "0.0.0.0:80", "10.43.0.7:80")
+        measure_throughput(&local_pod, &local_node.pod, "0.0.0.0:80", "10.43.0.7:80")
     );
     println!(
         "machine to machine: {:.1} GB/s",
-        measure_throughput(&one.machine, &two.machine, "0.0.0.0:81", "198.51.100.2:81")
+        measure_throughput(
+            &remote_node.machine,
+            &local_node.machine,
+            "0.0.0.0:81",
+            "198.51.100.2:81"
+        )
     );
     println!(
         "pod to pod through the overlay: {:.1} GB/s",
-        measure_throughput(remote_pod, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
+        measure_throughput(remote_pod, &local_node.pod, "0.0.0.0:80", "10.42.2.2:80")
     );
 }
 
-fn binding(number: u32) -> Binding {
+/// Port 80 of the Service whose ClusterIP is 10.43.0.0 plus `number`.
+fn service_binding(number: u32) -> Binding {
     Binding {
         address: Some((0x0a2b_0000 + number).to_be_bytes().into()),
         protocol: Protocol::Tcp,
@@ -126,7 +135,7 @@ fn backends(last_octets: &[u8]) -> Backends {
 
 fn measure_services(services: &mut Services, client: &Machine) {
     let all: BTreeMap<_, _> = (0..SERVICES)
-        .map(|number| (binding(number), backends(&[2, 3])))
+        .map(|number| (service_binding(number), backends(&[2, 3])))
         .collect();
     print_mean_time("load 10,000 Services of two endpoints", 1, || {
         services.replace(&all).unwrap();
@@ -135,12 +144,12 @@ fn measure_services(services: &mut Services, client: &Machine) {
         for change in 0..CHANGES {
             let new_backends = backends(&[2, 3 + (change % 2) as u8]);
             services
-                .update(&BTreeMap::from([(binding(7), new_backends)]))
+                .update(&BTreeMap::from([(service_binding(7), new_backends)]))
                 .unwrap();
         }
     });
     services
-        .update(&BTreeMap::from([(binding(7), backends(&[2]))]))
+        .update(&BTreeMap::from([(service_binding(7), backends(&[2]))]))
         .unwrap();
     println!(
         "connect and ask, directly: {:?}",
@@ -152,11 +161,12 @@ fn measure_services(services: &mut Services, client: &Machine) {
     );
 }
 
+/// Measures how long it takes to attach and detach pods, to publish host ports, and to change Services.
 #[test]
 #[ignore = "a benchmark, not a test"]
 fn figures() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pods: Vec<_> = (0..PODS).map(|_| Machine::new()).collect();
     let name = |pod: usize| format!("pod-{pod}");
     print_mean_time("attach a pod", PODS, || {

@@ -17,17 +17,18 @@ const FIREWALLS: [[&str; 2]; 2] = [
         "nft flush ruleset",
     ],
 ];
-const OUTSIDE: [u8; 4] = [198, 51, 100, 2];
+const OUTSIDE_ADDRESS: [u8; 4] = [198, 51, 100, 2];
 
-fn open(node: &Machine) -> HostFirewall {
+fn open_detector(node: &Machine) -> HostFirewall {
     let pods = "10.42.0.0/16".parse().unwrap();
     node.run(|| HostFirewall::open(pods, [7443, 7444])).unwrap()
 }
 
-/// Sends two packets. There is no need to wait, because the kernel handles a packet on a veth before `send` returns.
+/// Sends two packets, because one missing packet is not reported. There is no need to wait, because the kernel handles
+/// a packet on a veth before `send` returns.
 fn send_twice(from: &Machine, to: &str) {
     for _ in 0..2 {
-        from.udp(to).send(b"?").unwrap();
+        from.udp_to(to).send(b"?").unwrap();
     }
 }
 
@@ -35,9 +36,9 @@ fn send_twice(from: &Machine, to: &str) {
 fn dropped_dns_queries_are_reported_until_they_pass_again() {
     for [enable_command, disable_command] in FIREWALLS {
         let (node, _outside) = Machine::node_and_outside();
-        let (network, pod) = (node.open("10.42.1.0/24", "a"), Machine::new());
+        let (network, pod) = (node.open_network("10.42.1.0/24", "a"), Machine::new());
         network.attach(&pod.path(), "pod", None).unwrap();
-        let mut firewall = open(&node);
+        let mut firewall = open_detector(&node);
         let mut problem = || {
             firewall.problem(&BTreeSet::new()).unwrap();
             send_twice(&pod, "10.42.1.1:53");
@@ -58,9 +59,10 @@ fn dropped_dns_queries_are_reported_until_they_pass_again() {
 #[test]
 fn a_blocked_tunnel_port_is_reported_only_if_a_node_sends_to_it() {
     let (node, outside) = Machine::node_and_outside();
-    let mut firewall = open(&node);
-    node.sh(FIREWALLS[0][0]);
-    let nodes = BTreeSet::from([IpAddr::from(OUTSIDE)]);
+    let mut firewall = open_detector(&node);
+    let [enable_ufw, _] = FIREWALLS[0];
+    node.sh(enable_ufw);
+    let nodes = BTreeSet::from([IpAddr::from(OUTSIDE_ADDRESS)]);
     send_twice(&outside, "198.51.100.1:7444");
     assert_eq!(
         firewall.problem(&nodes).unwrap(),
@@ -75,7 +77,7 @@ fn a_blocked_tunnel_port_is_reported_only_if_a_node_sends_to_it() {
 #[test]
 fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let range = "10.43.0.0/16".parse().unwrap();
     let mut services = node
         .run(|| Services::open(range, network.gateway()))
@@ -92,13 +94,14 @@ fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
     services
         .replace(&BTreeMap::from([(port, remote_backends)]))
         .unwrap();
-    let mut firewall = open(&node);
+    let mut firewall = open_detector(&node);
     let mut problem = || {
         send_twice(&outside, "198.51.100.1:30000");
         firewall.problem(&BTreeSet::new()).unwrap()
     };
     node.sh("iptables-nft -P FORWARD DROP");
     let message = problem().unwrap();
+    // Run the command that the message suggests.
     let command = message.split('`').nth(1).unwrap();
     node.sh(&command.replace("iptables", "iptables-nft"));
     assert_eq!(problem(), None);

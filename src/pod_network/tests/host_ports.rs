@@ -37,7 +37,7 @@ fn udp(port: u16, pod_port: u16) -> HostPort {
 #[test]
 fn a_host_port_is_reached_from_everywhere() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (web, other) = (Machine::new(), Machine::new());
     network.attach(&web.path(), "web", None).unwrap();
     network.attach(&other.path(), "other", None).unwrap();
@@ -68,11 +68,11 @@ fn a_host_port_is_reached_from_everywhere() {
         "a pod reaches itself"
     );
     assert_eq!(
-        ask_udp(&outside.udp("198.51.100.1:8053")).unwrap(),
+        ask_udp(&outside.udp_to("198.51.100.1:8053")).unwrap(),
         "web saw 198.51.100.2"
     );
     assert_eq!(
-        ask_udp(&node.udp("127.0.0.1:8053")).unwrap(),
+        ask_udp(&node.udp_to("127.0.0.1:8053")).unwrap(),
         "web saw 10.42.1.1"
     );
 
@@ -91,14 +91,14 @@ fn a_host_port_is_reached_from_everywhere() {
 fn a_port_may_belong_to_one_address_of_the_host() {
     let (node, outside) = Machine::node_and_outside();
     node.sh("ip addr add 198.51.100.7/24 dev eth0");
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
     network.attach(&one.path(), "one", None).unwrap();
     network.attach(&two.path(), "two", None).unwrap();
     one.serve("0.0.0.0:80", "one");
     two.serve("0.0.0.0:80", "two");
-    let host_port_at = |last| {
-        let address = Some(IpAddr::from([198, 51, 100, last]));
+    let host_port_at = |last_octet| {
+        let address = Some(IpAddr::from([198, 51, 100, last_octet]));
         HostPort {
             host: Binding {
                 address,
@@ -125,7 +125,7 @@ fn a_port_may_belong_to_one_address_of_the_host() {
     );
     drop(network);
 
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     assert_eq!(
         outside.ask("198.51.100.7:80").unwrap(),
         "two saw 198.51.100.2",
@@ -138,10 +138,11 @@ fn a_port_may_belong_to_one_address_of_the_host() {
     );
 }
 
+/// Pods can use the same host port if they differ in the host's address or in the protocol.
 #[test]
 fn hostport_no_conflict() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let host_port_at = |address: [u8; 4], protocol| HostPort {
         host: Binding {
             address: Some(address.into()),
@@ -164,7 +165,7 @@ fn hostport_no_conflict() {
         network.publish(name, &[port]).unwrap();
         pod
     });
-    let by_udp = ask_udp(&outside.udp("198.51.100.1:80")).unwrap();
+    let by_udp = ask_udp(&outside.udp_to("198.51.100.1:80")).unwrap();
     assert!(by_udp.starts_with("udp saw"), "{by_udp}");
     for (client, address, name) in [
         (&node, "127.0.0.1:80", "loopback"),
@@ -183,7 +184,7 @@ fn hostport_no_conflict() {
 #[test]
 fn a_port_has_one_owner() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
     network.attach(&one.path(), "one", None).unwrap();
     network.attach(&two.path(), "two", None).unwrap();
@@ -217,12 +218,12 @@ fn a_port_has_one_owner() {
     );
     drop(network);
 
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let bind_result = node.run(|| TcpListener::bind("0.0.0.0:80")).map(drop);
     assert_eq!(
         bind_result.unwrap_err().kind(),
         ErrorKind::AddrInUse,
-        "the host port survives a restart"
+        "the port should still be reserved after a restart"
     );
     network.detach("one").unwrap();
     network.publish("two", &[tcp(80, 80)]).unwrap();
@@ -238,10 +239,11 @@ fn a_port_has_one_owner() {
 #[test]
 fn a_pod_does_not_reach_the_hosts_loopback() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     network.attach(&pod.path(), "pod", None).unwrap();
     node.serve("127.0.0.1:6443", "secret");
+    // Make the pod send packets for 127.0.0.1 to the host.
     pod.sh("ip addr del 127.0.0.1/8 dev lo; ip route flush table local");
     pod.sh("ip route add local 10.42.1.2 dev eth0 table local; ip route add 127.0.0.1 via 10.42.1.1 dev eth0");
     pod.sh("echo 1 > /proc/sys/net/ipv4/conf/eth0/route_localnet");
@@ -257,24 +259,24 @@ fn a_pod_does_not_reach_the_hosts_loopback() {
 #[test]
 fn a_pod_cannot_reach_the_clouds_metadata_service_except_for_dns() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     network.attach(&pod.path(), "pod", None).unwrap();
     outside.sh("ip addr add 169.254.169.254/32 dev lo");
     node.sh("ip route add 169.254.169.254 via 198.51.100.2");
     outside.serve("0.0.0.0:80", "identity");
     outside.serve("0.0.0.0:32526", "settings");
-    outside.serve("0.0.0.0:53", "names");
-    let identity = "identity saw 198.51.100.1";
-    assert_eq!(node.ask("169.254.169.254:80").unwrap(), identity);
+    outside.serve("0.0.0.0:53", "dns");
+    let identity_answer = "identity saw 198.51.100.1";
+    assert_eq!(node.ask("169.254.169.254:80").unwrap(), identity_answer);
     assert!(pod.times_out("169.254.169.254:80"));
     assert!(pod.times_out("169.254.169.254:32526"));
     let dns_answer = pod.ask("169.254.169.254:53").unwrap();
-    assert_eq!(dns_answer, "names saw 198.51.100.1");
+    assert_eq!(dns_answer, "dns saw 198.51.100.1");
     node.sh("nft flush chain ip kagero-a forward");
     let unfiltered_answer = pod.ask("169.254.169.254:80").unwrap();
     assert_eq!(
-        unfiltered_answer, identity,
+        unfiltered_answer, identity_answer,
         "no rule should block the pod now"
     );
 }
@@ -282,12 +284,12 @@ fn a_pod_cannot_reach_the_clouds_metadata_service_except_for_dns() {
 #[test]
 fn udp_clients_of_a_dead_pod_do_not_reach_a_new_pod_with_the_same_address() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (old, new) = (Machine::new(), Machine::new());
     let address = network.attach(&old.path(), "old", None).unwrap();
     old.serve_udp("0.0.0.0:53", "old");
     network.publish("old", &[udp(53, 53)]).unwrap();
-    let client = outside.udp("198.51.100.1:53");
+    let client = outside.udp_to("198.51.100.1:53");
     assert_eq!(ask_udp(&client).unwrap(), "old saw 198.51.100.2");
 
     network.detach("old").unwrap();
@@ -303,7 +305,7 @@ fn udp_clients_of_a_dead_pod_do_not_reach_a_new_pod_with_the_same_address() {
 #[test]
 fn ports_are_free_at_once_while_programs_are_started() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     network.attach(&Machine::new().path(), "pod", None).unwrap();
     let is_done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::lab::{Machine, ask_udp};
 use crate::{
-    Allowed, Backends, Binding, HostPort, IpFamily, Overlay, Peers, PodNetwork, PodPolicy,
+    AllowRule, Backends, Binding, HostPort, IpFamily, Overlay, Peers, PodNetwork, PodPolicy,
     Policies, Protocol, Services,
 };
 
@@ -21,7 +21,7 @@ fn ip(text: &str) -> IpAddr {
 }
 
 /// Returns a node and an outside machine. Besides their IPv4 addresses, they have 2001:db8::1 and 2001:db8::2.
-fn machines() -> (Machine, Machine) {
+fn dual_stack_machines() -> (Machine, Machine) {
     let (node, outside) = Machine::node_and_outside();
     node.sh("ip addr add 2001:db8::1/64 dev eth0 nodad; ip route add default via 2001:db8::2");
     outside.sh("ip addr add 2001:db8::2/64 dev eth0 nodad");
@@ -33,7 +33,7 @@ fn machines() -> (Machine, Machine) {
 }
 
 /// A new pod that answers at port 80, by TCP and UDP and in both families.
-fn pod(network: &PodNetwork, name: &'static str) -> Machine {
+fn attach_pod(network: &PodNetwork, name: &'static str) -> Machine {
     let pod = Machine::new();
     network.attach(&pod.path(), name, None).unwrap();
     pod.serve("[::]:80", name);
@@ -58,15 +58,15 @@ fn is_refused(client: &Machine, server: &str) -> bool {
 #[test]
 fn after_a_restart_a_pod_reaches_its_host_other_pods_and_the_outside() {
     for ranges in [IPV6_ONLY, DUAL_STACK, "fd42:0:0:1::/64,10.42.1.0/24"] {
-        let (node, outside) = machines();
+        let (node, outside) = dual_stack_machines();
         node.sh("ip6tables -P FORWARD DROP");
-        let network = node.open(ranges, "a");
-        let (one, _two) = (pod(&network, "one"), pod(&network, "two"));
+        let network = node.open_network(ranges, "a");
+        let (one, _two) = (attach_pod(&network, "one"), attach_pod(&network, "two"));
         node.serve("[::]:80", "node");
         outside.serve("[::]:80", "outside");
         let pods = network.pods();
         drop(network);
-        let network = node.open(ranges, "a");
+        let network = node.open_network(ranges, "a");
         assert_eq!(network.pods(), pods);
         for (server, answer) in [
             ("[fd42:0:0:1::1]:80", "node saw fd42:0:0:1::2"),
@@ -92,9 +92,12 @@ fn after_a_restart_a_pod_reaches_its_host_other_pods_and_the_outside() {
 
 #[test]
 fn a_pod_cannot_forge_its_address_or_reach_the_metadata_service() {
-    let (node, outside) = machines();
-    let network = node.open(DUAL_STACK, "a");
-    let (spoofer, other) = (pod(&network, "liar"), pod(&network, "other"));
+    let (node, outside) = dual_stack_machines();
+    let network = node.open_network(DUAL_STACK, "a");
+    let (spoofer, other) = (
+        attach_pod(&network, "spoofer"),
+        attach_pod(&network, "other"),
+    );
     spoofer.sh("ip addr add fd42:0:0:1::77 dev eth0 nodad; ip addr add fe80::77 dev eth0 nodad");
     let device = spoofer.sh("ip -o link show eth0");
     let link_local = format!("[fe80::77%{}]:0", device.split(':').next().unwrap());
@@ -126,10 +129,10 @@ fn a_pod_cannot_forge_its_address_or_reach_the_metadata_service() {
 
 #[test]
 fn a_pod_without_an_ipv6_address_cannot_give_itself_one() {
-    let (node, outside) = machines();
+    let (node, outside) = dual_stack_machines();
     node.sh("echo 1 >/proc/sys/net/ipv6/conf/all/forwarding");
-    let network = node.open("10.42.1.0/24", "a");
-    let pod = pod(&network, "pod");
+    let network = node.open_network("10.42.1.0/24", "a");
+    let pod = attach_pod(&network, "pod");
     pod.sh("ip addr add fd99::1 dev eth0 nodad; ip route add default via fe80::1 dev eth0");
     pod.sh("ip neigh add fe80::1 lladdr 0a:58:00:00:00:01 dev eth0");
     let listener = outside.listen_udp("[::]:53");
@@ -145,7 +148,8 @@ fn a_pod_without_an_ipv6_address_cannot_give_itself_one() {
         .unwrap();
     assert_eq!(
         listener.recv_from(&mut [0]).unwrap().1.ip(),
-        ip("2001:db8::1")
+        ip("2001:db8::1"),
+        "the pod's packet should be dropped, so the node's packet should arrive first"
     );
 }
 
@@ -158,8 +162,8 @@ const ADVERTISE_COMMAND: &str = r#"perl -MSocket=:all -e '
     ' $(ip -o link show eth0 | cut -d: -f1)"#;
 
 #[test]
-fn a_route_from_a_routers_advertisement_stays() {
-    let (node, outside) = machines();
+fn router_advertisements_still_work_after_forwarding_is_enabled() {
+    let (node, outside) = dual_stack_machines();
     node.sh("ip -6 route del default");
     outside.serve("[::]:80", "outside");
     let advertise = || {
@@ -169,7 +173,7 @@ fn a_route_from_a_routers_advertisement_stays() {
     let has_route = || node.sh("ip -6 route show default").contains("proto ra");
     advertise();
     assert!(has_route());
-    let _network = node.open(IPV6_ONLY, "a");
+    let _network = node.open_network(IPV6_ONLY, "a");
     assert!(has_route(), "the advertised route stays");
     node.sh("ip -6 route del default");
     advertise();
@@ -178,7 +182,7 @@ fn a_route_from_a_routers_advertisement_stays() {
 
 #[test]
 fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
-    let (node, _outside) = machines();
+    let (node, _outside) = dual_stack_machines();
     let open_error = || {
         let opened = node.run(|| PodNetwork::open(DUAL_STACK.parse().unwrap(), "a", IpFamily::V6));
         opened.unwrap_err().to_string()
@@ -201,9 +205,9 @@ fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
 
 #[test]
 fn host_ports_lead_to_a_pod_in_each_family() {
-    let (node, outside) = machines();
-    let network = node.open(DUAL_STACK, "a");
-    let web = pod(&network, "web");
+    let (node, outside) = dual_stack_machines();
+    let network = node.open_network(DUAL_STACK, "a");
+    let web = attach_pod(&network, "web");
     let port = |address, port| HostPort {
         host: binding_at(address, Protocol::Tcp, port),
         pod_port: 80,
@@ -215,7 +219,7 @@ fn host_ports_lead_to_a_pod_in_each_family() {
     ];
     network.publish("web", &ports).unwrap();
     drop(network);
-    let network = node.open(DUAL_STACK, "a");
+    let network = node.open_network(DUAL_STACK, "a");
     for server in ["[2001:db8::1]:8080", "[2001:db8::1]:8081"] {
         assert_eq!(outside.ask(server).unwrap(), "web saw 2001:db8::2");
         assert_eq!(web.ask(server).unwrap(), "web saw fd42:0:0:1::1");
@@ -236,16 +240,16 @@ fn host_ports_lead_to_a_pod_in_each_family() {
 
 #[test]
 fn services_follow_their_endpoints() {
-    let (node, outside) = machines();
+    let (node, outside) = dual_stack_machines();
     // The kernel refuses UDP packets with an ICMP message. Turn off the ICMP rate limit, which has been seen to drop
     // even the first message.
     node.sh("echo >/proc/sys/net/ipv6/icmp/ratemask");
-    let network = node.open(DUAL_STACK, "a");
-    let pods = ["2", "3", "4"].map(|name| pod(&network, name));
+    let network = node.open_network(DUAL_STACK, "a");
+    let pods = ["2", "3", "4"].map(|name| attach_pod(&network, name));
     let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
     let mut services = node.run(open).unwrap();
-    let mut set_endpoints = |last: &[u8], sticky| {
-        let addresses = last
+    let mut set_endpoints = |last_octets: &[u8], sticky| {
+        let addresses = last_octets
             .iter()
             .flat_map(|last| network.addresses([10, 42, 1, *last].into()));
         let backends = Backends {
@@ -292,15 +296,16 @@ fn services_follow_their_endpoints() {
 
 #[test]
 fn a_policy_is_enforced_in_both_families() {
-    let (node, _outside) = machines();
-    let network = node.open(DUAL_STACK, "a");
-    let [_server, friend, stranger] = ["2", "3", "4"].map(|name| pod(&network, name));
+    let (node, _outside) = dual_stack_machines();
+    let network = node.open_network(DUAL_STACK, "a");
+    let [_server, allowed_client, blocked_client] =
+        ["2", "3", "4"].map(|name| attach_pod(&network, name));
     let addresses = |last| network.addresses([10, 42, 1, last].into());
     let allow = |peers| {
         let unrestricted = (3..=4)
             .flat_map(addresses)
             .map(|pod| (pod, PodPolicy::default()));
-        let allowed = Allowed {
+        let allowed = AllowRule {
             peers,
             ports: BTreeSet::new(),
         };
@@ -320,14 +325,14 @@ fn a_policy_is_enforced_in_both_families() {
     let [ipv4, ipv6] = ["10.42.1.2:80", "[fd42:0:0:1::2]:80"];
     allow(Peers::Pods(Arc::new(addresses(3).into_iter().collect())));
     for server in [ipv4, ipv6] {
-        assert!(friend.ask(server).is_ok() && stranger.times_out(server));
+        assert!(allowed_client.ask(server).is_ok() && blocked_client.times_out(server));
     }
     allow(Peers::Block {
         range: "::/0".parse().unwrap(),
         except: ["fd42:0:0:1::4/128".parse().unwrap()].into(),
     });
-    assert!(friend.ask(ipv6).is_ok());
-    assert!(friend.times_out(ipv4) && stranger.times_out(ipv6));
+    assert!(allowed_client.ask(ipv6).is_ok());
+    assert!(allowed_client.times_out(ipv4) && blocked_client.times_out(ipv6));
 }
 
 /// Sets up machine number 1 or 2: its network, an overlay to the other machine, and a dual-stack pod.
@@ -362,18 +367,19 @@ fn join_overlay(
         )
     };
     let mut overlay = machine.run(open).unwrap();
-    let peers = ranges(3 - node_number)
+    let other_number = 3 - node_number;
+    let peers = ranges(other_number)
         .all()
-        .map(|range| (range, ip(&address(3 - node_number))));
+        .map(|range| (range, ip(&address(other_number))));
     overlay.set_peers(&peers.collect()).unwrap();
-    let pod = pod(&network, "pod");
+    let pod = attach_pod(&network, "pod");
     (network, overlay, pod)
 }
 
 #[test]
 fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
     for (underlay, mtu) in [(IpFamily::V4, 1464), (IpFamily::V6, 1444)] {
-        let (one, two) = machines();
+        let (one, two) = dual_stack_machines();
         let (network, mut overlay, client) = join_overlay(&one, 1, underlay);
         let (other, _, server) = join_overlay(&two, 2, underlay);
         assert_eq!(network.mtu(), mtu);
@@ -411,7 +417,8 @@ fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
     }
 }
 
-/// The overlay's device listens in both families and at all addresses of the machine, so rules must drop the rest.
+/// The overlay's device listens in both families and at all addresses of the machine, so rules must drop packets from
+/// and to unknown addresses.
 #[test]
 fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
     for (underlay, sender, destination) in [
@@ -420,7 +427,7 @@ fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
         (IpFamily::V6, "[2001:db8::10]:0", "[2001:db8::2]:7443"),
         (IpFamily::V6, "[2001:db8::1]:0", "[2001:db8::20]:7443"),
     ] {
-        let (one, two) = machines();
+        let (one, two) = dual_stack_machines();
         let (_, _, client) = join_overlay(&one, 1, underlay);
         let (_, _, server) = join_overlay(&two, 2, underlay);
         let listener = server.listen_udp("0.0.0.0:99");
@@ -429,7 +436,7 @@ fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
         one.udp_from(sender, destination)
             .send(&super::overlay::forged_packet())
             .unwrap();
-        client.udp("10.42.2.2:99").send(b"true").unwrap();
+        client.udp_to("10.42.2.2:99").send(b"real").unwrap();
         let (_, first_sender) = listener.recv_from(&mut [0; 4]).unwrap();
         assert_eq!(
             first_sender.ip(),

@@ -67,15 +67,20 @@ fn a_new_process_finds_everything_that_a_killed_process_left() {
             command.stdout(std::process::Stdio::null()).spawn().unwrap()
         };
         let mut victim = node.run(start);
+        // A different delay in each round kills the process at a different point.
         std::thread::sleep(Duration::from_millis(5 + 14 * round));
         victim.kill().unwrap();
         victim.wait().unwrap();
 
-        let network = node.open("10.42.1.0/24", "a");
-        let leftovers = network.pods();
-        pods_found += leftovers.len();
-        let devices = node.sh("ip -o link").matches("kgp").count();
-        assert_eq!(devices, leftovers.len(), "round {round}: {leftovers:?}");
+        let network = node.open_network("10.42.1.0/24", "a");
+        let pods_left = network.pods();
+        pods_found += pods_left.len();
+        let device_count = node.sh("ip -o link").matches("kgp").count();
+        assert_eq!(
+            device_count,
+            pods_left.len(),
+            "round {round}: {pods_left:?}"
+        );
         // Any interrupted operation has been completed or undone.
         let address = network.attach(&paths[0], "0", None).unwrap();
         assert_eq!(

@@ -22,7 +22,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before concluding that no answer will come.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// A network namespace.
+/// A network namespace that plays a node, a pod or an outside machine.
 #[derive(Debug)]
 pub struct Machine(Namespace);
 
@@ -53,7 +53,7 @@ impl Machine {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut ready = [0; 6];
+        let mut ready = [0; "ready\n".len()];
         child
             .stdout
             .as_mut()
@@ -70,9 +70,9 @@ impl Machine {
     pub fn node_and_outside() -> (Self, Self) {
         let (node, outside) = (Self::new(), Self::new());
         let path = outside.path();
-        let other = path.display();
+        let outside_namespace = path.display();
         node.sh(&format!(
-            "ip link add eth0 type veth peer name eth0 netns {other}"
+            "ip link add eth0 type veth peer name eth0 netns {outside_namespace}"
         ));
         node.sh("ip link set lo up; ip addr add 198.51.100.1/24 dev eth0; ip link set eth0 up");
         node.sh("ip route add default via 198.51.100.2");
@@ -80,7 +80,7 @@ impl Machine {
         (node, outside)
     }
 
-    /// The path of the network namespace's file, in the form that the sandbox code uses.
+    /// The path of the network namespace's file, for [`PodNetwork::attach`].
     pub fn path(&self) -> PathBuf {
         format!(
             "/proc/{}/fd/{}",
@@ -104,7 +104,7 @@ impl Machine {
     }
 
     /// Opens the pod network of the named node on this machine.
-    pub fn open(&self, range: &str, node: &str) -> PodNetwork {
+    pub fn open_network(&self, range: &str, node: &str) -> PodNetwork {
         self.run(|| PodNetwork::open(range.parse().unwrap(), node, IpFamily::V4))
             .unwrap()
     }
@@ -163,11 +163,11 @@ impl Machine {
     }
 
     /// A UDP socket that talks to one server.
-    pub fn udp(&self, server: &str) -> UdpSocket {
+    pub fn udp_to(&self, server: &str) -> UdpSocket {
         self.udp_from("0.0.0.0:0", server)
     }
 
-    /// Like [`Self::udp`], with this address as the sender.
+    /// Like [`Self::udp_to`], with this address as the sender.
     pub fn udp_from(&self, source: &str, server: &str) -> UdpSocket {
         let socket = self.listen_udp(source);
         self.run(|| socket.connect(server)).unwrap();

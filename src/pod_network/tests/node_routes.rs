@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use super::lab::Machine;
-use crate::{NodeRoutes, PodNetwork, Ranges, RouteOptions, Way, WireGuardKey};
+use crate::{NodeRoutes, PodNetwork, Ranges, RouteOptions, Transport, WireGuardKey};
 
 /// The ranges of all pods.
 const CLUSTER: &str = "10.42.0.0/16,fd42::/48";
@@ -25,7 +25,7 @@ fn ranges(number: u8) -> String {
     format!("10.42.{number}.0/24,fd42:0:0:{number}::/64")
 }
 
-fn open(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey>) -> NodeRoutes {
+fn open_routes(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey>) -> NodeRoutes {
     let options = RouteOptions {
         overlay_port: 7443,
         wireguard_port: 7444,
@@ -40,22 +40,23 @@ fn open(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey>) -> N
 }
 
 impl Node {
+    /// Returns machines 1 and 2. They get WireGuard keys if `with_keys` is true.
     fn pair(with_keys: bool) -> [Self; 2] {
         let (one, two) = Machine::node_and_outside();
         [(one, 1), (two, 2)].map(|(machine, number)| {
             machine.sh(&format!("ip addr add 2001:db8::{number}/64 dev eth0 nodad; ip addr add fe80::{number}/64 dev eth0 nodad"));
             let key = with_keys.then(|| machine.run(WireGuardKey::of_machine).unwrap().unwrap());
-            let (network, pod) = (machine.open(&ranges(number), "node"), Machine::new());
+            let (network, pod) = (machine.open_network(&ranges(number), "node"), Machine::new());
             network.attach(&pod.path(), "pod", None).unwrap();
             pod.serve("[::]:80", "pod");
-            let routes = open(&machine, &network, key.clone());
+            let routes = open_routes(&machine, &network, key.clone());
             Self { machine, network, routes, key, pod }
         })
     }
 
     /// Makes the machine with this number the only peer. Both pod ranges of the peer are routed to `address`. If
-    /// `address` is empty, each range is routed to the peer's address in the range's own family.
-    fn set_only_peer(&mut self, number: u8, address: &str, way: Way) {
+    /// `address` is `None`, each range is routed to the peer's address in the range's own family.
+    fn set_only_peer(&mut self, number: u8, address: Option<&str>, transport: Transport) {
         let ranges: Ranges = ranges(number).parse().unwrap();
         let default_address = [
             format!("198.51.100.{number}"),
@@ -65,18 +66,15 @@ impl Node {
             .all()
             .zip(default_address)
             .map(|(range, default_address)| {
-                let address: IpAddr = address
-                    .parse()
-                    .or_else(|_| default_address.parse())
-                    .unwrap();
-                (range, (address, way))
+                let address: IpAddr = address.unwrap_or(&default_address).parse().unwrap();
+                (range, (address, transport))
             });
         let (routes, peers) = (&mut self.routes, peers.collect());
         self.machine.run(|| routes.set_peers(&peers)).unwrap();
     }
 
     fn restart(&mut self) {
-        self.routes = open(&self.machine, &self.network, self.key.clone());
+        self.routes = open_routes(&self.machine, &self.network, self.key.clone());
     }
 
     fn repair(&mut self) {
@@ -101,13 +99,18 @@ impl Node {
 #[test]
 fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
     let [mut one, mut two] = Node::pair(false);
-    for way in [Way::Overlay, Way::Direct, Way::Overlay, Way::Direct] {
+    for transport in [
+        Transport::Overlay,
+        Transport::Direct,
+        Transport::Overlay,
+        Transport::Direct,
+    ] {
         one.restart();
-        one.set_only_peer(2, "", way);
-        two.set_only_peer(1, "", way);
+        one.set_only_peer(2, None, transport);
+        two.set_only_peer(1, None, transport);
         one.assert_connected();
         let has_overlay = one.machine.sh("ip -o link").contains("kg0");
-        assert_eq!(has_overlay, way == Way::Overlay);
+        assert_eq!(has_overlay, transport == Transport::Overlay);
     }
     one.machine
         .sh("nft delete table ip kagero_routes; ip route del 10.42.2.0/24");
@@ -115,7 +118,7 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
     one.assert_connected();
     assert_eq!(one.routes.problem(), None);
 
-    two.set_only_peer(3, "203.0.113.3", Way::Direct);
+    two.set_only_peer(3, Some("203.0.113.3"), Transport::Direct);
     assert!(
         two.routes
             .problem()
@@ -136,25 +139,25 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
 fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
     let [mut one, mut two] = Node::pair(false);
     // The first machine's default route leads to the second one, which answers in plain text.
-    two.set_only_peer(1, "", Way::Direct);
-    one.set_only_peer(2, "", Way::Direct);
-    let socket = two.pod.listen_udp("0.0.0.0:99");
-    one.set_only_peer(2, "", Way::WireGuard(Some([7; 32])));
+    two.set_only_peer(1, None, Transport::Direct);
+    one.set_only_peer(2, None, Transport::Direct);
+    let socket_of_two = two.pod.listen_udp("0.0.0.0:99");
+    one.set_only_peer(2, None, Transport::WireGuard(Some([7; 32])));
     assert!(
         one.routes
             .problem()
             .unwrap()
             .contains("this machine has no WireGuard key")
     );
-    let first_socket = one.pod.listen_udp("0.0.0.0:99");
-    first_socket.send_to(b"secret", "10.42.2.2:99").unwrap();
-    socket.send_to(b"forged", "10.42.1.2:99").unwrap();
+    let socket_of_one = one.pod.listen_udp("0.0.0.0:99");
+    socket_of_one.send_to(b"secret", "10.42.2.2:99").unwrap();
+    socket_of_two.send_to(b"forged", "10.42.1.2:99").unwrap();
     // Packets keep their order, so the first packet to arrive shows that the two earlier ones were dropped.
     assert!(one.pod.times_out("10.42.2.2:80"));
-    one.set_only_peer(2, "", Way::Direct);
-    first_socket.send_to(b"second", "10.42.2.2:99").unwrap();
-    socket.send_to(b"second", "10.42.1.2:99").unwrap();
-    for socket in [socket, first_socket] {
+    one.set_only_peer(2, None, Transport::Direct);
+    socket_of_one.send_to(b"second", "10.42.2.2:99").unwrap();
+    socket_of_two.send_to(b"second", "10.42.1.2:99").unwrap();
+    for socket in [socket_of_two, socket_of_one] {
         let mut buffer = [0; 6];
         socket.recv(&mut buffer).unwrap();
         assert_eq!(&buffer, b"second");
@@ -165,9 +168,9 @@ mod debian_kernel {
     use super::*;
 
     fn connect_by_wireguard(one: &mut Node, two: &mut Node, addresses: [&str; 2]) {
-        let way = |node: &Node| Way::WireGuard(node.key.as_ref().map(|key| key.public));
-        two.set_only_peer(1, addresses[0], way(one));
-        one.set_only_peer(2, addresses[1], way(two));
+        let transport = |node: &Node| Transport::WireGuard(node.key.as_ref().map(|key| key.public));
+        two.set_only_peer(1, Some(addresses[0]), transport(one));
+        one.set_only_peer(2, Some(addresses[1]), transport(two));
     }
 
     /// Makes the machine accept only unfragmented WireGuard packets and neighbour discovery from its network.
@@ -184,7 +187,7 @@ mod debian_kernel {
 
     #[test]
     #[ignore = "needs tests/debian-kernel"]
-    fn wireguard_carries_both_families_over_either() {
+    fn wireguard_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
         let [mut one, mut two] = Node::pair(true);
         allow_only_wireguard(&one);
         allow_only_wireguard(&two);
@@ -249,7 +252,7 @@ mod debian_kernel {
         assert_eq!(two.machine.sh("wg show kg1 peers").lines().count(), 1);
 
         two.restart();
-        two.set_only_peer(3, "198.51.100.3", Way::Overlay);
+        two.set_only_peer(3, Some("198.51.100.3"), Transport::Overlay);
         assert_eq!(
             two.machine.sh("wg show kg1 peers; ip route show dev kg1"),
             ""
@@ -257,7 +260,7 @@ mod debian_kernel {
         assert!(one.pod.times_out("10.42.2.2:80"));
         // The second machine now has no route to the first machine's pods, and must not use its default route for them.
         two.machine.sh("ip route add default via 198.51.100.1");
-        let sent = two.machine.udp("10.42.1.2:99").send(b"secret");
+        let sent = two.machine.udp_to("10.42.1.2:99").send(b"secret");
         assert_eq!(
             sent.unwrap_err().kind(),
             std::io::ErrorKind::PermissionDenied
@@ -280,7 +283,7 @@ fn a_peer_at_the_broadcast_address_is_reported_without_failing_set_peers() {
     let [mut one, _two] = Node::pair(false);
     let range: crate::Range = "10.42.3.0/24".parse().unwrap();
     let broadcast: IpAddr = "198.51.100.255".parse().unwrap();
-    let peers = std::collections::BTreeMap::from([(range, (broadcast, Way::Direct))]);
+    let peers = std::collections::BTreeMap::from([(range, (broadcast, Transport::Direct))]);
     let routes = &mut one.routes;
     one.machine.run(|| routes.set_peers(&peers)).unwrap();
     assert!(one.routes.problem().unwrap().contains("198.51.100.255"));

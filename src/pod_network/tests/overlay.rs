@@ -1,4 +1,5 @@
-//! Tests of pods on two machines, on a network that drops packets with foreign source addresses, as clouds do.
+//! Tests of pods on two machines, on a network that drops packets whose source is not a machine's address, as clouds
+//! do.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -18,7 +19,7 @@ pub struct Node {
     pub pod: Machine,
 }
 
-fn open(network: &PodNetwork, port: u16) -> Result<Overlay, KernelError> {
+fn open_overlay(network: &PodNetwork, port: u16) -> Result<Overlay, KernelError> {
     Overlay::open(&[network.gateway()], network.mtu(), port, None)
 }
 
@@ -26,10 +27,10 @@ impl Node {
     fn new(machine: Machine, range: &str, peers: &BTreeMap<Range, IpAddr>) -> Self {
         machine.sh("nft add table ip cloud; nft add chain ip cloud c '{ type filter hook prerouting priority -300; }'");
         machine.sh("nft add rule ip cloud c iifname eth0 ip saddr != 198.51.100.0/24 drop");
-        let network = machine.open(range, "node");
+        let network = machine.open_network(range, "node");
         let pod = Machine::new();
         network.attach(&pod.path(), "pod", None).unwrap();
-        let mut overlay = machine.run(|| open(&network, PORT)).unwrap();
+        let mut overlay = machine.run(|| open_overlay(&network, PORT)).unwrap();
         overlay.set_peers(peers).unwrap();
         Self {
             machine,
@@ -43,8 +44,8 @@ impl Node {
     pub fn pair() -> (Self, Self) {
         let (one, two) = Machine::node_and_outside();
         let ranges = ["10.42.1.0/24", "10.42.2.0/24"];
-        let peer = |range: &str, last| {
-            BTreeMap::from([(range.parse().unwrap(), [198, 51, 100, last].into())])
+        let peer = |range: &str, last_octet| {
+            BTreeMap::from([(range.parse().unwrap(), [198, 51, 100, last_octet].into())])
         };
         (
             Self::new(one, ranges[0], &peer(ranges[1], 2)),
@@ -65,7 +66,10 @@ fn pods_of_two_machines_reach_each_other() {
     );
 
     drop(one.overlay);
-    one.overlay = one.machine.run(|| open(&one.network, PORT)).unwrap();
+    one.overlay = one
+        .machine
+        .run(|| open_overlay(&one.network, PORT))
+        .unwrap();
     assert_eq!(
         one.pod.ask("10.42.2.2:80").unwrap(),
         "server saw 10.42.1.2",
@@ -89,7 +93,7 @@ fn pods_of_two_machines_reach_each_other() {
 #[test]
 fn pods_of_other_machines_cannot_reach_a_nodes_dns_server() {
     let (one, two) = Node::pair();
-    two.machine.serve("10.42.2.1:53", "names");
+    two.machine.serve("10.42.2.1:53", "dns");
     two.machine.serve("10.42.2.1:6443", "api");
     assert!(two.pod.ask("10.42.2.1:53").is_ok());
     assert!(one.pod.ask("10.42.2.1:6443").is_ok());
@@ -98,17 +102,17 @@ fn pods_of_other_machines_cannot_reach_a_nodes_dns_server() {
 
 /// An overlay packet that wraps a packet from pod 10.42.1.9 to 10.42.2.2 (VXLAN-GPE, IPv4, UDP to port 99).
 pub fn forged_packet() -> Vec<u8> {
-    let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0];
+    let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0]; // the VXLAN-GPE header
     let mut ip_header = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
     ip_header.extend([10, 42, 1, 9, 10, 42, 2, 2]);
     let words = ip_header
         .chunks(2)
         .map(|word| (u32::from(word[0]) << 8) | u32::from(word[1]));
     let sum: u32 = words.sum();
-    let sum = !(((sum >> 16) + (sum & 0xffff)) as u16);
-    ip_header[10..12].copy_from_slice(&sum.to_be_bytes());
+    let checksum = !(((sum >> 16) + (sum & 0xffff)) as u16);
+    ip_header[10..12].copy_from_slice(&checksum.to_be_bytes());
     packet.extend(ip_header);
-    packet.extend([0, 1, 0, 99, 0, 12, 0, 0]);
+    packet.extend([0, 1, 0, 99, 0, 12, 0, 0]); // the UDP header
     packet.extend(b"evil");
     packet
 }
@@ -121,7 +125,7 @@ fn a_pod_cannot_send_to_the_overlays_port() {
     let socket = two.pod.listen_udp("0.0.0.0:99");
     let mut buffer = [0; 4];
     one.machine
-        .udp("198.51.100.2:7443")
+        .udp_to("198.51.100.2:7443")
         .send(&forged_packet())
         .unwrap();
     let (_, from) = socket.recv_from(&mut buffer).unwrap();
@@ -132,7 +136,7 @@ fn a_pod_cannot_send_to_the_overlays_port() {
     );
     two.machine.sh("ip addr add 198.51.100.22/24 dev eth0");
     for node in ["198.51.100.2:7443", "198.51.100.22:7443"] {
-        one.pod.udp(node).send(&forged_packet()).unwrap();
+        one.pod.udp_to(node).send(&forged_packet()).unwrap();
     }
     let received = socket.recv_from(&mut buffer);
     assert!(received.is_err(), "{received:?}");
@@ -220,7 +224,10 @@ fn the_port_can_change_across_a_restart() {
     let (mut one, two) = Node::pair();
     two.pod.serve("0.0.0.0:80", "server");
     let mut reopen = |port| {
-        one.overlay = one.machine.run(|| open(&one.network, port)).unwrap();
+        one.overlay = one
+            .machine
+            .run(|| open_overlay(&one.network, port))
+            .unwrap();
         one.overlay
             .set_peers(&BTreeMap::from([(
                 "10.42.2.0/24".parse().unwrap(),
@@ -248,6 +255,7 @@ fn repair_restores_the_gateways_address_and_its_routes() {
     let routes = |node: &Node| node.machine.sh("ip route | sort");
     let before = routes(&one);
     one.machine.sh("ip addr del 10.42.1.1/32 dev lo");
+    // The routes to the local pod, to the other node and to Services are gone.
     assert_eq!(before.lines().count() - routes(&one).lines().count(), 3);
     assert!(one.network.repair().unwrap());
     one.overlay.repair().unwrap();

@@ -12,7 +12,7 @@ use crate::AttachError;
 #[test]
 fn a_pod_reaches_its_host_other_pods_and_the_outside() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
     assert_eq!(
         network.attach(&one.path(), "one", None).unwrap(),
@@ -29,7 +29,7 @@ fn a_pod_reaches_its_host_other_pods_and_the_outside() {
     assert_eq!(
         one.ask("127.0.0.1:80").unwrap_err().kind(),
         std::io::ErrorKind::ConnectionRefused,
-        "loopback is up"
+        "the pod's loopback should be up, so the connection should be refused"
     );
     assert_eq!(one.ask("10.42.1.1:80").unwrap(), "node saw 10.42.1.2");
     assert_eq!(one.ask("198.51.100.1:80").unwrap(), "node saw 10.42.1.2");
@@ -58,7 +58,7 @@ fn a_pod_reaches_its_host_other_pods_and_the_outside() {
 fn only_allowed_pods_reach_the_clouds_metadata_service() {
     const METADATA_SERVICE: &str = "169.254.169.254:80";
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
     for (pod, name) in [(&one, "one"), (&two, "two")] {
         network.attach(&pod.path(), name, None).unwrap();
@@ -74,7 +74,7 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
         "cloud saw 198.51.100.1"
     );
     drop(network);
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     assert!(
         two.ask(METADATA_SERVICE).is_ok(),
         "access survives a restart"
@@ -93,7 +93,7 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
 fn a_pods_mtu_leaves_room_for_the_overlays_headers() {
     let (node, _outside) = Machine::node_and_outside();
     node.sh("ip link set eth0 mtu 1460"); // as in Google's cloud
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     network.attach(&pod.path(), "pod", None).unwrap();
     assert!(
@@ -106,22 +106,24 @@ fn a_pods_mtu_leaves_room_for_the_overlays_headers() {
 #[test]
 fn fixed_and_free_addresses_are_allocated() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/29", "a");
+    let network = node.open_network("10.42.1.0/29", "a");
     let pods: Vec<_> = (0..5).map(|_| Machine::new()).collect();
-    let fixed = IpAddr::from([10, 42, 1, 4]);
+    let fixed_address = IpAddr::from([10, 42, 1, 4]);
     assert_eq!(
-        network.attach(&pods[0].path(), "0", Some(fixed)).unwrap(),
-        fixed
+        network
+            .attach(&pods[0].path(), "0", Some(fixed_address))
+            .unwrap(),
+        fixed_address
     );
     let conflict_error = network
-        .attach(&pods[1].path(), "1", Some(fixed))
+        .attach(&pods[1].path(), "1", Some(fixed_address))
         .unwrap_err();
     assert_eq!(
         conflict_error.to_string(),
         "address 10.42.1.4 is not free in 10.42.1.0/29"
     );
     for reserved in [0, 1, 7, 8] {
-        let refused = network
+        let attach_error = network
             .attach(
                 &pods[1].path(),
                 "1",
@@ -129,8 +131,8 @@ fn fixed_and_free_addresses_are_allocated() {
             )
             .unwrap_err();
         assert!(
-            matches!(refused, AttachError::NotFree { .. }),
-            "{reserved}: {refused}"
+            matches!(attach_error, AttachError::NotFree { .. }),
+            "{reserved}: {attach_error}"
         );
     }
     let allocated: Vec<_> = (1..5)
@@ -159,17 +161,17 @@ fn fixed_and_free_addresses_are_allocated() {
 #[test]
 fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
-    let (pod, dead) = (Machine::new(), Machine::new());
+    let network = node.open_network("10.42.1.0/24", "a");
+    let (pod, dead_pod) = (Machine::new(), Machine::new());
     let address = network
         .attach(&pod.path(), "pod", Some(IpAddr::from([10, 42, 1, 9])))
         .unwrap();
-    network.attach(&dead.path(), "dead", None).unwrap();
+    network.attach(&dead_pod.path(), "dead", None).unwrap();
     pod.serve_udp("0.0.0.0:53", "pod");
-    let flow = node.udp("10.42.1.9:53");
+    let flow = node.udp_to("10.42.1.9:53");
     drop(network); // like a killed process, `drop` cleans nothing up
 
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let expected = BTreeMap::from([
         ("pod".to_owned(), address),
         ("dead".to_owned(), IpAddr::from([10, 42, 1, 2])),
@@ -178,8 +180,8 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     assert_eq!(super::lab::ask_udp(&flow).unwrap(), "pod saw 10.42.1.1");
     network.detach("dead").unwrap();
     assert_eq!(
-        dead.sh("ip -o link"),
-        dead.sh("ip -o link show lo"),
+        dead_pod.sh("ip -o link"),
+        dead_pod.sh("ip -o link show lo"),
         "nothing but loopback is left inside"
     );
     assert_eq!(
@@ -198,7 +200,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
 #[test]
 fn a_recreated_pod_keeps_its_address() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let old = Machine::new();
     let address = network.attach(&old.path(), "pod", None).unwrap();
     let new = Machine::new();
@@ -222,11 +224,11 @@ fn a_recreated_pod_keeps_its_address() {
 }
 
 #[test]
-fn half_made_interface_of_a_killed_process_is_removed() {
+fn an_unfinished_device_of_a_killed_process_is_removed() {
     let (node, _outside) = Machine::node_and_outside();
     node.sh("ip link add kgp0a2a0102 type veth peer name other"); // no alias, as a killed process leaves it
     node.sh("ip link add kgp0a2a0202 type veth peer name another"); // outside our range, so it must stay
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     assert_eq!(network.pods(), BTreeMap::new());
     let leftovers = node.sh("ip -o link");
     assert!(!leftovers.contains("kgp0a2a0102"), "{leftovers}");
@@ -236,16 +238,17 @@ fn half_made_interface_of_a_killed_process_is_removed() {
 #[test]
 fn wrong_namespaces_are_refused() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let routes = node.sh("ip route");
-    let refused = |path: &Path| network.attach(path, "pod", None).unwrap_err().to_string();
-    assert!(refused(&node.path()).ends_with("that is the host's own network namespace"));
+    let attach_error = |path: &Path| network.attach(path, "pod", None).unwrap_err().to_string();
+    assert!(attach_error(&node.path()).ends_with("that is the host's own network namespace"));
     assert!(
-        refused(Path::new("/proc/self/ns/mnt"))
+        attach_error(Path::new("/proc/self/ns/mnt"))
             .starts_with("/proc/self/ns/mnt: no network namespace")
     );
     assert!(
-        refused(Path::new("/nowhere")).starts_with("/nowhere: no network namespace: No such file")
+        attach_error(Path::new("/nowhere"))
+            .starts_with("/nowhere: no network namespace: No such file")
     );
     assert!(
         network
@@ -262,13 +265,13 @@ fn wrong_namespaces_are_refused() {
 #[test]
 fn a_pod_that_has_an_eth0_already_is_refused_and_left_alone() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     pod.sh("ip link add eth0 type veth peer name other");
     let links = pod.sh("ip -o link");
-    let refused = network.attach(&pod.path(), "pod", None).unwrap_err();
+    let attach_error = network.attach(&pod.path(), "pod", None).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        attach_error.to_string(),
         "cannot connect the pod: create the pod's device: File exists (os error 17)"
     );
     assert_eq!(pod.sh("ip -o link"), links);
@@ -280,7 +283,7 @@ fn a_pod_that_has_an_eth0_already_is_refused_and_left_alone() {
 #[test]
 fn neighbours_of_the_machine_do_not_reach_the_pods_dns_server() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     node.serve(&format!("{}:53", network.gateway()), "dns");
     assert_eq!(node.ask("10.42.1.1:53").unwrap(), "dns saw 10.42.1.1");
     outside.sh("ip route add 10.42.1.0/24 via 198.51.100.1");
@@ -290,7 +293,7 @@ fn neighbours_of_the_machine_do_not_reach_the_pods_dns_server() {
 #[test]
 fn a_pod_may_have_a_user_namespace() {
     let (node, outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::in_user_namespace();
     network.attach(&pod.path(), "pod", None).unwrap();
     outside.serve("0.0.0.0:80", "outside");
@@ -303,7 +306,7 @@ fn a_pod_may_have_a_user_namespace() {
 #[test]
 fn a_thread_inside_the_pod_may_attach_it() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     let address = pod
         .run(|| network.attach(Path::new("/proc/thread-self/ns/net"), "pod", None))
@@ -318,9 +321,9 @@ fn a_thread_inside_the_pod_may_attach_it() {
 #[test]
 fn a_pod_cannot_forge_its_source_address() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (spoofer, other) = (Machine::new(), Machine::new());
-    network.attach(&spoofer.path(), "liar", None).unwrap();
+    network.attach(&spoofer.path(), "spoofer", None).unwrap();
     network.attach(&other.path(), "other", None).unwrap();
     spoofer.sh("ip addr add 10.42.1.77/32 dev eth0");
     let listener = other.listen_udp("0.0.0.0:53");
@@ -344,7 +347,7 @@ fn a_pod_cannot_forge_its_source_address() {
 #[test]
 fn concurrently_detached_pods_are_all_removed() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pods: Vec<_> = (0..20)
         .map(|pod| (pod.to_string(), Machine::new()))
         .collect();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::lab::Machine;
-use crate::{Allowed, IpFamily, Peers, PodNetwork, PodPolicy, Policies, Ports, Protocol};
+use crate::{AllowRule, IpFamily, Peers, PodNetwork, PodPolicy, Policies, PortRange, Protocol};
 
 /// A node with three pods, and an outside machine. The pods answer at ports 80 and 81. They are named after the last
 /// octet of their addresses: pod 2 is 10.42.1.2, and the others are pods 3 and 4.
@@ -20,7 +20,7 @@ struct Node {
     _network: PodNetwork,
 }
 
-fn pod(last_octet: u8) -> IpAddr {
+fn pod_address(last_octet: u8) -> IpAddr {
     IpAddr::from([10, 42, 1, last_octet])
 }
 
@@ -28,7 +28,7 @@ impl Node {
     fn new() -> Self {
         let (machine, outside) = Machine::node_and_outside();
         outside.sh("ip route add 10.42.0.0/16 via 198.51.100.1");
-        let network = machine.open("10.42.1.0/24", "a");
+        let network = machine.open_network("10.42.1.0/24", "a");
         let pods = ["2", "3", "4"].map(|name| {
             let pod = Machine::new();
             network.attach(&pod.path(), name, None).unwrap();
@@ -46,19 +46,20 @@ impl Node {
         }
     }
 
-    /// Limits the incoming connections of pod 2. The other pods have no limits.
-    fn limit_ingress(&mut self, ingress: Option<Allowed>) {
+    /// Limits the incoming connections of pod 2. `None` allows no connections. The other pods have no limits.
+    fn limit_ingress(&mut self, ingress: Option<AllowRule>) {
         let limited = PodPolicy {
             ingress: Some(ingress.into_iter().collect()),
             egress: None,
         };
-        self.replace([(2, limited)]);
+        self.set_policies([(2, limited)]);
     }
 
-    fn replace<const N: usize>(&mut self, limited: [(u8, PodPolicy); N]) {
-        let unrestricted = (2..=4).map(|last| (pod(last), PodPolicy::default()));
+    /// Gives these pods these policies, and leaves the other pods unrestricted.
+    fn set_policies<const N: usize>(&mut self, limited: [(u8, PodPolicy); N]) {
+        let unrestricted = (2..=4).map(|last| (pod_address(last), PodPolicy::default()));
         let mut all: BTreeMap<_, _> = unrestricted.collect();
-        all.extend(limited.map(|(last, policy)| (pod(last), policy)));
+        all.extend(limited.map(|(last, policy)| (pod_address(last), policy)));
         self.policies.replace(all).unwrap();
     }
 
@@ -72,9 +73,9 @@ impl Node {
         ];
         let server = &format!("10.42.1.2:{port}");
         std::thread::scope(|scope| {
-            let attempt =
+            let attempts =
                 clients.map(|(name, client)| (name, scope.spawn(|| can_reach(client, server))));
-            let reachable = attempt.map(|(name, attempt)| attempt.join().unwrap().then_some(name));
+            let reachable = attempts.map(|(name, attempt)| attempt.join().unwrap().then_some(name));
             reachable.into_iter().flatten().collect()
         })
     }
@@ -87,9 +88,9 @@ fn can_reach(client: &Machine, server: &str) -> bool {
         .is_ok()
 }
 
-fn tcp(first: u16, last: u16) -> BTreeSet<Ports> {
+fn tcp_ports(first: u16, last: u16) -> BTreeSet<PortRange> {
     let protocol = Protocol::Tcp;
-    [Ports {
+    [PortRange {
         protocol,
         first,
         last,
@@ -107,27 +108,27 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
         ["node"],
         "the node always reaches its pods"
     );
-    let peers = Peers::Pods(Arc::new([pod(3)].into()));
+    let peers = Peers::Pods(Arc::new([pod_address(3)].into()));
     let ports = BTreeSet::new();
-    node.limit_ingress(Some(Allowed {
+    node.limit_ingress(Some(AllowRule {
         peers: peers.clone(),
         ports,
     }));
     assert_eq!(node.clients_reaching(80), ["3", "node"]);
-    let ports = tcp(81, 90);
-    node.limit_ingress(Some(Allowed { peers, ports }));
+    let ports = tcp_ports(81, 90);
+    node.limit_ingress(Some(AllowRule { peers, ports }));
     assert_eq!(node.clients_reaching(80), ["node"]);
     assert_eq!(node.clients_reaching(81), ["3", "node"]);
-    let (peers, ports) = (Peers::All, tcp(0, u16::MAX));
-    node.limit_ingress(Some(Allowed { peers, ports }));
+    let (peers, ports) = (Peers::All, tcp_ports(0, u16::MAX));
+    node.limit_ingress(Some(AllowRule { peers, ports }));
     assert_eq!(node.clients_reaching(80), ["3", "4", "outside", "node"]);
     let block = Peers::Block {
         range: "0.0.0.0/0".parse().unwrap(),
         except: ["10.42.1.4/32".parse().unwrap()].into(),
     };
-    node.limit_ingress(Some(Allowed {
+    node.limit_ingress(Some(AllowRule {
         peers: block,
-        ports: tcp(80, 80),
+        ports: tcp_ports(80, 80),
     }));
     assert_eq!(node.clients_reaching(80), ["3", "outside", "node"]);
     // Use as many exceptions as the API accepts. Regression test: a single rule with all these exceptions was refused
@@ -139,9 +140,9 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
         range: "0.0.0.0/0".parse().unwrap(),
         except: all.map(|part| part.parse().unwrap()).collect(),
     };
-    node.limit_ingress(Some(Allowed {
+    node.limit_ingress(Some(AllowRule {
         peers: block,
-        ports: tcp(80, 80),
+        ports: tcp_ports(80, 80),
     }));
     assert_eq!(node.clients_reaching(80), ["4", "outside", "node"]);
 }
@@ -149,15 +150,15 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
 #[test]
 fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
     let mut node = Node::new();
-    let allowed = Allowed {
-        peers: Peers::Pods(Arc::new([pod(3)].into())),
-        ports: tcp(80, 80),
+    let allowed = AllowRule {
+        peers: Peers::Pods(Arc::new([pod_address(3)].into())),
+        ports: tcp_ports(80, 80),
     };
     let limited = PodPolicy {
         ingress: None,
         egress: Some([allowed].into()),
     };
-    node.replace([(2, limited)]);
+    node.set_policies([(2, limited)]);
     let client = &node.pods[0];
     assert!(can_reach(client, "10.42.1.3:80"));
     assert!(client.times_out("10.42.1.3:81"));
@@ -172,8 +173,8 @@ fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
 #[test]
 fn an_unlisted_pod_is_blocked_until_the_policies_are_cleared() {
     let mut node = Node::new();
-    let known = BTreeMap::from([(pod(3), PodPolicy::default())]);
-    node.policies.replace(known).unwrap();
+    let only_pod_3 = BTreeMap::from([(pod_address(3), PodPolicy::default())]);
+    node.policies.replace(only_pod_3).unwrap();
     assert_eq!(node.clients_reaching(80), ["node"]);
     assert!(node.pods[0].times_out("10.42.1.3:80"));
 

@@ -22,7 +22,7 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let (node, outside) = Machine::node_and_outside();
-        let network = node.open("10.42.1.0/24", "a");
+        let network = node.open_network("10.42.1.0/24", "a");
         let pods = ["2", "3", "4"].map(|name| {
             let pod = Machine::new();
             network.attach(&pod.path(), name, None).unwrap();
@@ -30,7 +30,7 @@ impl Node {
             pod.serve_udp("0.0.0.0:8080", name);
             pod
         });
-        let mut services = open(&node, &network);
+        let mut services = open_services(&node, &network);
         services.replace(&BTreeMap::new()).unwrap();
         Self {
             machine: node,
@@ -41,6 +41,7 @@ impl Node {
         }
     }
 
+    /// Sets a Service's endpoints, each given by the last octet of its address. `sticky` turns on session affinity.
     fn set_endpoints(&mut self, binding: Binding, endpoints: &[u8], sticky: bool) {
         self.services
             .update(&BTreeMap::from([(binding, backends(endpoints, sticky))]))
@@ -48,7 +49,7 @@ impl Node {
     }
 }
 
-fn open(node: &Machine, network: &PodNetwork) -> Services {
+fn open_services(node: &Machine, network: &PodNetwork) -> Services {
     node.run(|| Services::open("10.43.0.0/16".parse().unwrap(), network.gateway()))
         .unwrap()
 }
@@ -121,11 +122,11 @@ fn a_service_without_endpoints_refuses_at_once() {
     node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[], false);
     for client in [&node.pods[0], &node.machine] {
         // Make so many attempts that refusals by ICMP would exceed the kernel's rate limit.
-        for unserved in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
+        for address in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
             assert_eq!(
-                client.ask(unserved).unwrap_err().kind(),
+                client.ask(address).unwrap_err().kind(),
                 ErrorKind::ConnectionRefused,
-                "{unserved}"
+                "{address}"
             );
         }
     }
@@ -162,6 +163,7 @@ fn a_node_port_is_reached_from_outside_and_by_localhost() {
     );
 }
 
+/// With session affinity, a client always reaches the same endpoint, at a ClusterIP and at a node port.
 #[test]
 fn service_affinity_clusterip_and_service_affinity_nodeport() {
     let mut node = Node::new();
@@ -203,7 +205,7 @@ fn udp_flows_move_away_from_a_removed_endpoint() {
     let mut node = Node::new();
     let dns = binding_at("10.43.0.10:53", Protocol::Udp);
     node.set_endpoints(dns, &[2], false);
-    let client = node.pods[2].udp("10.43.0.10:53");
+    let client = node.pods[2].udp_to("10.43.0.10:53");
     assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
     node.set_endpoints(dns, &[3], false);
     assert_eq!(
@@ -224,7 +226,7 @@ fn udp_flows_move_away_from_a_removed_endpoint() {
 fn services_survive_a_restart_and_a_flush() {
     let mut node = Node::new();
     node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
-    node.services = open(&node.machine, &node.network);
+    node.services = open_services(&node.machine, &node.network);
     assert_eq!(
         answering_servers(&node.pods[1], WEB),
         names(["2"]),
@@ -263,7 +265,7 @@ fn services_survive_a_restart_and_a_flush() {
 }
 
 #[test]
-fn clients_of_an_outside_address_are_answered() {
+fn a_service_is_reached_at_an_external_ip() {
     let mut node = Node::new();
     node.set_endpoints(binding_at("198.51.100.1:80", Protocol::Tcp), &[2, 3], false);
     assert_eq!(
@@ -299,7 +301,7 @@ mod debian_kernel {
 
     #[test]
     #[ignore = "needs tests/debian-kernel"]
-    fn a_service_passes_sctp_on() {
+    fn a_service_forwards_sctp() {
         let mut node = Node::new();
         node.set_endpoints(binding_at(WEB, Protocol::Sctp), &[2], false);
         let socket = |pod: &Machine| {
@@ -324,7 +326,7 @@ mod debian_kernel {
 #[test]
 fn a_table_of_more_than_sixteen_megabytes_is_written() {
     let mut node = Node::new();
-    let sticky = |port: u16| {
+    let sticky_service = |port: u16| {
         let binding = Binding {
             address: Some([10, 43, 0, 20].into()),
             protocol: Protocol::Tcp,
@@ -332,7 +334,7 @@ fn a_table_of_more_than_sixteen_megabytes_is_written() {
         };
         (binding, backends(&[3], true))
     };
-    let all: BTreeMap<Binding, Backends> = (1..=6_000).map(sticky).collect();
+    let all: BTreeMap<Binding, Backends> = (1..=6_000).map(sticky_service).collect();
     node.services.replace(&all).unwrap();
     assert!(node.pods[0].ask(WEB).unwrap().starts_with('3'));
 }

@@ -66,7 +66,7 @@ const TABLE: &str = r#"table ip kagero-a {
 #[test]
 fn nft_understands_our_table() {
     let (node, _outside) = Machine::node_and_outside();
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     network.attach(&Machine::new().path(), "pod", None).unwrap();
     assert_eq!(node.sh("nft list table ip kagero-a"), TABLE);
 }
@@ -76,7 +76,7 @@ fn nft_understands_our_table() {
 fn pods_have_connectivity_when_the_iptables_forward_policy_is_drop() {
     let (node, outside) = Machine::node_and_outside();
     node.sh("iptables -P FORWARD DROP; iptables -A FORWARD -i docker0 -j ACCEPT");
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
     network.attach(&one.path(), "one", None).unwrap();
     network.attach(&two.path(), "two", None).unwrap();
@@ -99,7 +99,7 @@ fn pods_have_connectivity_when_the_iptables_forward_policy_is_drop() {
     assert_eq!(rules, expected, "iptables still reads the chain");
 
     drop(network);
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     assert_eq!(
         node.sh("iptables -S FORWARD"),
         rules,
@@ -117,8 +117,8 @@ fn pods_have_connectivity_when_the_legacy_iptables_forward_policy_is_drop() {
     let (node, outside) = Machine::node_and_outside();
     outside.serve("0.0.0.0:80", "outside");
     node.sh("iptables-legacy -P FORWARD DROP");
-    drop(node.open("10.42.1.0/24", "a"));
-    let network = node.open("10.42.1.0/24", "a");
+    drop(node.open_network("10.42.1.0/24", "a"));
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     network.attach(&pod.path(), "pod", None).unwrap();
     assert_eq!(
@@ -128,7 +128,7 @@ fn pods_have_connectivity_when_the_legacy_iptables_forward_policy_is_drop() {
     assert_eq!(
         node.sh("iptables-legacy -S FORWARD").lines().count(),
         3,
-        "reopening adds no duplicate rules"
+        "the chain should have only its policy and our two rules, without duplicates"
     );
     network.remove().unwrap();
     assert_eq!(node.sh("iptables-legacy -S FORWARD"), "-P FORWARD DROP\n");
@@ -138,7 +138,7 @@ fn pods_have_connectivity_when_the_legacy_iptables_forward_policy_is_drop() {
 fn flushed_rules_are_loaded_again() {
     let (node, outside) = Machine::node_and_outside();
     node.sh("iptables -P FORWARD DROP");
-    let network = node.open("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();
     network.attach(&pod.path(), "pod", None).unwrap();
     outside.serve("0.0.0.0:80", "outside");
@@ -160,25 +160,25 @@ fn flushed_rules_are_loaded_again() {
 fn nodes_share_a_machine() {
     let (machine, outside) = Machine::node_and_outside();
     machine.sh("iptables -P FORWARD DROP");
-    let (a, b) = (
-        machine.open("10.42.1.0/24", "a"),
-        machine.open("10.42.2.0/24", "b"),
+    let (node_a, node_b) = (
+        machine.open_network("10.42.1.0/24", "a"),
+        machine.open_network("10.42.2.0/24", "b"),
     );
     let (one, two) = (Machine::new(), Machine::new());
-    a.attach(&one.path(), "one", None).unwrap();
-    b.attach(&two.path(), "two", None).unwrap();
+    node_a.attach(&one.path(), "one", None).unwrap();
+    node_b.attach(&two.path(), "two", None).unwrap();
     two.serve("0.0.0.0:80", "two");
     outside.serve("0.0.0.0:80", "outside");
     assert_eq!(one.ask("10.42.2.2:80").unwrap(), "two saw 10.42.1.2");
-    assert_eq!(a.pods().len(), 1, "each node sees only its own pods");
+    assert_eq!(node_a.pods().len(), 1, "each node sees only its own pods");
 
-    a.remove().unwrap();
+    node_a.remove().unwrap();
     assert_eq!(
         two.ask("198.51.100.2:80").unwrap(),
         "outside saw 198.51.100.1",
         "the other node is not affected"
     );
-    b.remove().unwrap();
+    node_b.remove().unwrap();
     let leftovers = machine.sh("ip -o link; ip -o addr; ip route; nft list tables");
     assert!(
         !leftovers.contains("kg") && !leftovers.contains("10.42"),
@@ -189,22 +189,23 @@ fn nodes_share_a_machine() {
 #[test]
 fn a_range_that_overlaps_an_existing_route_is_refused() {
     let (machine, _outside) = Machine::node_and_outside();
-    machine.sh("ip route add 10.42.0.0/16 via 198.51.100.2"); // a company's VPN, say
+    machine.sh("ip route add 10.42.0.0/16 via 198.51.100.2"); // for example, a company's VPN
     let before = machine.sh("ip addr; ip route");
-    let refused = machine
+    let error = machine
         .run(|| PodNetwork::open("10.42.1.0/24".parse().unwrap(), "a", crate::IpFamily::V4))
         .unwrap_err();
     let expected = "range 10.42.1.0/24 overlaps 10.42.0.0/16, which this machine reaches by eth0: choose another one";
-    assert_eq!(refused.to_string(), expected);
+    assert_eq!(error.to_string(), expected);
     assert_eq!(machine.sh("ip addr; ip route"), before);
-    let gateway = machine.open("10.43.1.0/24", "a").gateway();
-    let services = |range: &str| machine.run(|| Services::open(range.parse().unwrap(), gateway));
+    let gateway = machine.open_network("10.43.1.0/24", "a").gateway();
+    let open_services =
+        |range: &str| machine.run(|| Services::open(range.parse().unwrap(), gateway));
     assert!(matches!(
-        services("10.42.0.0/16").unwrap_err(),
+        open_services("10.42.0.0/16").unwrap_err(),
         OpenError::Overlaps { .. }
     ));
-    services("10.44.0.0/16").unwrap();
-    services("10.44.0.0/16").unwrap();
+    open_services("10.44.0.0/16").unwrap();
+    open_services("10.44.0.0/16").unwrap(); // the route from the first call does not count as an overlap
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn a_vpn_that_takes_the_default_route_does_not_overlap_pods() {
         "ip link add vpn type veth peer name far; ip link set vpn mtu 1400 up; ip link set far up",
     );
     machine.sh("ip route add 0.0.0.0/1 dev vpn; ip route add 128.0.0.0/1 dev vpn");
-    let network = machine.open("10.42.1.0/24", "a");
+    let network = machine.open_network("10.42.1.0/24", "a");
     assert_eq!(network.mtu(), 1364, "packets should fit the VPN's MTU");
 }
 
@@ -222,13 +223,13 @@ fn a_vpn_that_takes_the_default_route_does_not_overlap_pods() {
 #[test]
 fn addresses_of_another_nodes_pods_are_not_allocated() {
     let (machine, _outside) = Machine::node_and_outside();
-    let former_node = machine.open("10.42.1.0/24", "gone");
+    let former_node = machine.open_network("10.42.1.0/24", "gone");
     let survivor = Machine::new();
     former_node
         .attach(&survivor.path(), "survivor", None)
         .unwrap();
     drop(former_node);
-    let network = machine.open("10.42.1.0/24", "a");
+    let network = machine.open_network("10.42.1.0/24", "a");
     let address = network.attach(&Machine::new().path(), "pod", None).unwrap();
     assert_eq!(address.to_string(), "10.42.1.3");
     let error = network
@@ -244,7 +245,7 @@ fn addresses_of_another_nodes_pods_are_not_allocated() {
 fn check_range_accepts_routes_of_earlier_processes_and_refuses_other_routes() {
     let (machine, _outside) = Machine::node_and_outside();
     let check = || machine.run(|| crate::check_range("10.42.0.0/16".parse().unwrap()));
-    let (network, pod) = (machine.open("10.42.1.0/24", "a"), Machine::new());
+    let (network, pod) = (machine.open_network("10.42.1.0/24", "a"), Machine::new());
     network.attach(&pod.path(), "pod", None).unwrap();
     machine.sh("ip route add 10.42.2.0/24 via 198.51.100.2 src 10.42.1.1");
     check().unwrap();

@@ -7,16 +7,16 @@ use crate::raft::{Configuration, PeerProgress};
 #[derive(Debug)]
 struct Scenario {
     status: Status,
-    candidates: BTreeMap<PeerId, Candidate>,
-    wanted: usize,
+    candidates: BTreeMap<PeerId, MemberCandidate>,
+    wanted_voters: usize,
 }
 
-fn set(peers: &[u64]) -> BTreeSet<PeerId> {
+fn peer_set(peers: &[u64]) -> BTreeSet<PeerId> {
     peers.iter().map(|peer| PeerId(*peer)).collect()
 }
 
 impl Scenario {
-    fn new(wanted: usize, voters: &[u64], learners: &[u64]) -> Self {
+    fn new(wanted_voters: usize, voters: &[u64], learners: &[u64]) -> Self {
         let mut scenario = Self {
             status: Status {
                 id: PeerId(1),
@@ -27,14 +27,14 @@ impl Scenario {
                 commit: 9,
                 applied: 9,
                 configuration: Configuration {
-                    voters: set(voters),
-                    learners: set(learners),
+                    voters: peer_set(voters),
+                    learners: peer_set(learners),
                     ..Configuration::default()
                 },
                 progress: BTreeMap::new(),
             },
             candidates: BTreeMap::new(),
-            wanted,
+            wanted_voters,
         };
         for peer in voters.iter().chain(learners) {
             scenario.add_member(*peer);
@@ -59,15 +59,16 @@ impl Scenario {
         }
     }
 
-    fn candidate(&mut self, peer: u64) -> &mut Candidate {
+    /// Returns the peer's candidate. Adds a healthy candidate if the peer has none yet.
+    fn candidate(&mut self, peer: u64) -> &mut MemberCandidate {
         self.candidates
             .entry(PeerId(peer))
-            .or_insert_with(|| Candidate {
+            .or_insert_with(|| MemberCandidate {
                 may_vote: true,
                 zone: format!("z{peer}"),
                 name: format!("n{peer}"),
                 contact: Bytes::from(format!("c{peer}")),
-                ..Candidate::default()
+                ..MemberCandidate::default()
             })
     }
 
@@ -86,16 +87,16 @@ impl Scenario {
     }
 
     fn plan(&self) -> Option<Change> {
-        let limits = Limits::default();
-        plan_membership(&self.status, &self.candidates, self.wanted, &limits)
+        let limits = MembershipLimits::default();
+        plan_membership(&self.status, &self.candidates, self.wanted_voters, &limits)
     }
 }
 
-fn voters(peers: &[u64]) -> Change {
-    Change::SetVoters(set(peers))
+fn set_voters(peers: &[u64]) -> Change {
+    Change::SetVoters(peer_set(peers))
 }
 
-fn learner(peer: u64) -> Change {
+fn add_learner(peer: u64) -> Change {
     let contact = Bytes::from(format!("c{peer}"));
     Change::AddLearner(PeerId(peer), contact)
 }
@@ -108,8 +109,8 @@ fn a_healthy_cluster_is_not_changed() {
 #[test]
 fn there_is_no_plan_on_a_follower_or_during_a_joint_change() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[3]);
-    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])));
-    scenario.status.configuration.outgoing = set(&[1, 2]);
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 2, 4])));
+    scenario.status.configuration.outgoing = peer_set(&[1, 2]);
     assert_eq!(scenario.plan(), None);
     scenario.status.configuration.outgoing.clear();
     scenario.status.role = Role::Follower;
@@ -122,17 +123,17 @@ fn a_voter_is_replaced_when_proven_dead_or_silent_for_ten_seconds() {
     scenario.progress(3).silent = Duration::from_millis(9_999);
     assert_eq!(scenario.plan(), None);
     scenario.progress(3).silent = Duration::from_secs(10);
-    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])));
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 2, 4])));
     assert_eq!(
         Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[2]).plan(),
-        Some(voters(&[1, 3, 4]))
+        Some(set_voters(&[1, 3, 4]))
     );
 }
 
 #[test]
 fn two_dead_of_five_are_swapped_in_one_change() {
     let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]).with_dead(&[4, 5]);
-    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 3, 6, 7])));
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 2, 3, 6, 7])));
 }
 
 #[test]
@@ -149,14 +150,17 @@ fn an_even_number_of_living_voters_does_not_shrink() {
     assert_eq!(Scenario::new(5, &[1, 2, 3, 4], &[]).plan(), None);
     assert_eq!(
         Scenario::new(3, &[1, 2], &[3]).plan(),
-        Some(voters(&[1, 2, 3]))
+        Some(set_voters(&[1, 2, 3]))
     );
 }
 
 #[test]
 fn five_voters_shrink_to_three_only_if_two_are_dead() {
     let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[]);
-    assert_eq!(scenario.with_dead(&[4, 5]).plan(), Some(voters(&[1, 2, 3])));
+    assert_eq!(
+        scenario.with_dead(&[4, 5]).plan(),
+        Some(set_voters(&[1, 2, 3]))
+    );
     assert_eq!(
         Scenario::new(5, &[1, 2, 3, 4, 5], &[])
             .with_dead(&[5])
@@ -170,20 +174,23 @@ fn voters_grow_only_to_an_odd_number() {
     assert_eq!(Scenario::new(3, &[1], &[2]).plan(), None);
     assert_eq!(
         Scenario::new(3, &[1], &[2, 3]).plan(),
-        Some(voters(&[1, 2, 3]))
+        Some(set_voters(&[1, 2, 3]))
     );
     assert_eq!(Scenario::new(5, &[1, 2, 3], &[4]).plan(), None);
     let grown = Scenario::new(5, &[1, 2, 3], &[4, 5]).plan();
-    assert_eq!(grown, Some(voters(&[1, 2, 3, 4, 5])));
+    assert_eq!(grown, Some(set_voters(&[1, 2, 3, 4, 5])));
 }
 
 #[test]
 fn the_leader_stays_when_fewer_voters_are_wanted() {
-    assert_eq!(Scenario::new(1, &[1, 2, 3], &[]).plan(), Some(voters(&[1])));
+    assert_eq!(
+        Scenario::new(1, &[1, 2, 3], &[]).plan(),
+        Some(set_voters(&[1]))
+    );
 }
 
 #[test]
-fn a_promoted_learner_must_be_caught_up_eligible_and_not_evicting() {
+fn a_promoted_learner_must_be_caught_up_eligible_and_without_a_notice() {
     let scenario = || Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[3]);
     let mut behind = scenario();
     behind.progress(4).caught_up = false;
@@ -191,47 +198,47 @@ fn a_promoted_learner_must_be_caught_up_eligible_and_not_evicting() {
     let mut non_voting = scenario();
     non_voting.candidate(4).may_vote = false;
     assert_eq!(non_voting.plan(), None);
-    let mut evicting = scenario();
-    evicting.candidate(4).evicting = true;
-    assert_eq!(evicting.plan(), None);
+    let mut with_notice = scenario();
+    with_notice.candidate(4).has_notice = true;
+    assert_eq!(with_notice.plan(), None);
 }
 
 #[test]
-fn an_evicting_voter_is_replaced_by_a_standby() {
+fn a_voter_with_a_notice_is_replaced_by_a_standby() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
-    scenario.candidate(2).evicting = true;
-    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
+    scenario.candidate(2).has_notice = true;
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 3, 4])));
     let mut no_standby = Scenario::new(3, &[1, 2, 3], &[]);
-    no_standby.candidate(2).evicting = true;
+    no_standby.candidate(2).has_notice = true;
     assert_eq!(no_standby.plan(), None, "no standby can replace peer 2");
 }
 
 /// Regression test. Of three voters, one was dead and one had a termination notice. The plan replaced both voters at
 /// once, and chose two standbys that had just died together.
 #[test]
-fn remaining_voters_are_a_quorum() {
+fn the_voters_that_stay_are_a_quorum_of_the_new_set() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]).with_dead(&[3]);
-    scenario.candidate(2).evicting = true;
+    scenario.candidate(2).has_notice = true;
     assert_eq!(
         scenario.plan(),
-        Some(voters(&[1, 2, 4])),
+        Some(set_voters(&[1, 2, 4])),
         "voters are replaced one after the other"
     );
     let mut later = Scenario::new(3, &[1, 2, 4], &[5]);
-    later.candidate(2).evicting = true;
-    assert_eq!(later.plan(), Some(voters(&[1, 4, 5])));
-    let mut two_evicting = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    later.candidate(2).has_notice = true;
+    assert_eq!(later.plan(), Some(set_voters(&[1, 4, 5])));
+    let mut two_with_notices = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     for peer in [2, 3] {
-        two_evicting.candidate(peer).evicting = true;
+        two_with_notices.candidate(peer).has_notice = true;
     }
-    assert_eq!(two_evicting.plan(), Some(voters(&[1, 2, 4])));
+    assert_eq!(two_with_notices.plan(), Some(set_voters(&[1, 2, 4])));
     let mut five_voters = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]);
     for peer in [4, 5] {
-        five_voters.candidate(peer).evicting = true;
+        five_voters.candidate(peer).has_notice = true;
     }
     assert_eq!(
         five_voters.plan(),
-        Some(voters(&[1, 2, 3, 6, 7])),
+        Some(set_voters(&[1, 2, 3, 6, 7])),
         "two of five voters should be replaced at once"
     );
 }
@@ -239,34 +246,34 @@ fn remaining_voters_are_a_quorum() {
 /// Regression test. Two machines died together. The plan had replaced a living voter with the standby on one of these
 /// machines, so no quorum was left.
 #[test]
-fn an_evicting_voter_stays_while_its_successors_may_have_died() {
+fn a_voter_with_a_notice_stays_while_its_successors_may_have_died() {
     for silent in [3, 4] {
         let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
-        scenario.candidate(2).evicting = true;
+        scenario.candidate(2).has_notice = true;
         scenario.progress(silent).silent = Duration::from_millis(205);
         assert_eq!(scenario.plan(), None, "{silent} is silent");
         scenario.progress(2).silent = Duration::from_secs(11);
-        assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])), "2 is dead");
+        assert_eq!(scenario.plan(), Some(set_voters(&[1, 3, 4])), "2 is dead");
     }
 }
 
 /// Regression test. One of three voters vanished silently, then a second voter got a termination notice. The plan waited
 /// for the silent voter to count as dead. Meanwhile the second voter terminated, although two standbys were available.
 #[test]
-fn a_notice_does_not_wait_for_a_silent_voter_to_count_as_dead() {
+fn a_silent_voter_is_replaced_after_one_second_if_another_voter_has_a_notice() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
-    scenario.candidate(2).evicting = true;
+    scenario.candidate(2).has_notice = true;
     scenario.progress(3).silent = Duration::from_millis(999);
     assert_eq!(scenario.plan(), None, "peer 3 may come back");
     scenario.progress(3).silent = Duration::from_secs(1);
     assert_eq!(
         scenario.plan(),
-        Some(voters(&[1, 2, 4])),
+        Some(set_voters(&[1, 2, 4])),
         "the silent voter should be replaced first"
     );
     let mut next_step = Scenario::new(3, &[1, 2, 4], &[5]);
-    next_step.candidate(2).evicting = true;
-    assert_eq!(next_step.plan(), Some(voters(&[1, 4, 5])));
+    next_step.candidate(2).has_notice = true;
+    assert_eq!(next_step.plan(), Some(set_voters(&[1, 4, 5])));
     scenario.progress(2).silent = Duration::from_secs(1);
     assert_eq!(scenario.plan(), None, "too few voters have answered");
 }
@@ -276,7 +283,7 @@ fn a_silent_voter_stays_for_ten_seconds_if_no_voter_has_a_notice() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     scenario.progress(3).silent = Duration::from_secs(9);
     assert_eq!(scenario.plan(), None);
-    scenario.candidate(5).evicting = true;
+    scenario.candidate(5).has_notice = true;
     assert_eq!(scenario.plan(), None, "a standby's notice changes nothing");
     scenario.candidate(2).zone = "z1".into();
     assert_eq!(scenario.plan(), None, "a better zone is no reason to hurry");
@@ -285,10 +292,10 @@ fn a_silent_voter_stays_for_ten_seconds_if_no_voter_has_a_notice() {
 /// The standby must have answered recently. The voter with the termination notice must have answered recently too,
 /// because it has to vote for the change.
 #[test]
-fn a_silent_voter_stays_while_the_standby_or_the_evicting_voter_may_be_dead() {
+fn a_silent_voter_stays_while_the_standby_or_the_voter_with_a_notice_may_be_dead() {
     for silent in [2, 4] {
         let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
-        scenario.candidate(2).evicting = true;
+        scenario.candidate(2).has_notice = true;
         scenario.progress(3).silent = Duration::from_secs(2);
         scenario.progress(silent).silent = Duration::from_millis(205);
         assert_eq!(scenario.plan(), None, "{silent} is silent");
@@ -296,21 +303,21 @@ fn a_silent_voter_stays_while_the_standby_or_the_evicting_voter_may_be_dead() {
 }
 
 #[test]
-fn a_notice_replaces_or_removes_two_silent_voters_of_five() {
+fn two_silent_voters_of_five_are_replaced_or_removed_if_another_voter_has_a_notice() {
     let scenario = |learners: &[u64]| {
         let mut scenario = Scenario::new(5, &[1, 2, 3, 4, 5], learners);
-        scenario.candidate(2).evicting = true;
+        scenario.candidate(2).has_notice = true;
         for silent in [4, 5] {
             scenario.progress(silent).silent = Duration::from_secs(1);
         }
         scenario
     };
-    assert_eq!(scenario(&[]).plan(), Some(voters(&[1, 2, 3])));
-    assert_eq!(scenario(&[6]).plan(), Some(voters(&[1, 2, 3, 4, 6])));
-    assert_eq!(scenario(&[6, 7]).plan(), Some(voters(&[1, 2, 3, 6, 7])));
-    let mut lost = scenario(&[6, 7]);
-    lost.progress(3).silent = Duration::from_secs(1);
-    assert_eq!(lost.plan(), None, "too few voters have answered");
+    assert_eq!(scenario(&[]).plan(), Some(set_voters(&[1, 2, 3])));
+    assert_eq!(scenario(&[6]).plan(), Some(set_voters(&[1, 2, 3, 4, 6])));
+    assert_eq!(scenario(&[6, 7]).plan(), Some(set_voters(&[1, 2, 3, 6, 7])));
+    let mut without_quorum = scenario(&[6, 7]);
+    without_quorum.progress(3).silent = Duration::from_secs(1);
+    assert_eq!(without_quorum.plan(), None, "too few voters have answered");
 }
 
 /// The possible states of a member: for how many milliseconds it has been silent, and whether it has a termination
@@ -335,11 +342,12 @@ fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
         let combinations = u32::try_from(MEMBER_STATES.len().pow(others().count() as u32)).unwrap();
         for number in 0..combinations {
             let mut scenario = Scenario::new(current.len(), current, learners);
+            // Each digit of `number`, in base `MEMBER_STATES.len()`, selects the state of one peer.
             let mut rest = number as usize;
             for peer in others() {
-                let (millis, evicting) = MEMBER_STATES[rest % MEMBER_STATES.len()];
+                let (millis, has_notice) = MEMBER_STATES[rest % MEMBER_STATES.len()];
                 rest /= MEMBER_STATES.len();
-                scenario.candidate(*peer).evicting = evicting;
+                scenario.candidate(*peer).has_notice = has_notice;
                 let progress = scenario.progress(*peer);
                 progress.silent = Duration::from_millis(millis);
                 progress.caught_up = millis < 500;
@@ -364,10 +372,10 @@ fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
 }
 
 #[test]
-fn zones_are_spread_and_then_left_alone() {
+fn voters_are_spread_over_zones_and_then_stay() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
     scenario.candidate(2).zone = "z1".into();
-    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 3, 4])));
     let mut spread = Scenario::new(3, &[1, 3, 4], &[2]);
     spread.candidate(2).zone = "z1".into();
     assert_eq!(spread.plan(), None);
@@ -375,12 +383,12 @@ fn zones_are_spread_and_then_left_alone() {
 
 #[test]
 fn no_zone_has_three_of_five_voters() {
-    let zones = ["", "a", "a", "a", "b", "b", "c", "c"];
+    let zones = ["", "a", "a", "a", "b", "b", "c", "c"]; // indexed by peer; there is no peer 0
     let mut scenario = Scenario::new(5, &[1, 2, 3, 4, 6], &[5, 7]);
     for peer in 1..=7 {
         scenario.candidate(peer).zone = zones[peer as usize].into();
     }
-    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4, 5, 6])));
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 2, 4, 5, 6])));
     let mut spread = Scenario::new(5, &[1, 2, 4, 5, 6], &[3, 7]);
     for peer in 1..=7 {
         spread.candidate(peer).zone = zones[peer as usize].into();
@@ -394,7 +402,7 @@ fn a_standby_is_chosen_from_the_emptiest_zone() {
     for (peer, zone) in [(1, "a"), (2, "a"), (3, "b"), (7, "a"), (8, "b")] {
         scenario.candidate(peer).zone = zone.into();
     }
-    assert_eq!(scenario.plan(), Some(learner(8)));
+    assert_eq!(scenario.plan(), Some(add_learner(8)));
 }
 
 #[test]
@@ -405,7 +413,7 @@ fn a_standby_of_a_crowded_zone_is_removed() {
     }
     assert_eq!(scenario.plan(), None);
     scenario.candidate(7).zone = "c".into();
-    let removal = Change::RemoveLearners(set(&[5]));
+    let removal = Change::RemoveLearners(peer_set(&[5]));
     assert_eq!(scenario.plan(), Some(removal), "zone b has three members");
     scenario.progress(4).caught_up = false;
     assert_eq!(scenario.plan(), None, "the other standby is not ready");
@@ -421,7 +429,7 @@ fn a_standby_of_a_crowded_zone_is_removed() {
 fn a_surplus_standby_is_removed() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5, 6]);
     scenario.candidate(5).zone = "z1".into();
-    let removal = Change::RemoveLearners(set(&[5]));
+    let removal = Change::RemoveLearners(peer_set(&[5]));
     assert_eq!(
         scenario.plan(),
         Some(removal.clone()),
@@ -431,9 +439,9 @@ fn a_surplus_standby_is_removed() {
     assert_eq!(scenario.plan(), None, "somebody may have died");
     scenario.progress(3).silent = Duration::from_millis(75);
     assert_eq!(scenario.plan(), Some(removal));
-    scenario.candidate(6).evicting = true;
+    scenario.candidate(6).has_notice = true;
     assert_eq!(scenario.plan(), None, "one standby leaves anyway");
-    scenario.candidate(6).evicting = false;
+    scenario.candidate(6).has_notice = false;
     scenario.progress(6).caught_up = false;
     assert_eq!(scenario.plan(), None, "one standby is not ready");
     scenario.candidate(6).may_vote = false;
@@ -442,8 +450,8 @@ fn a_surplus_standby_is_removed() {
     scenario.candidate(4).may_vote = false;
     assert_eq!(
         scenario.plan(),
-        Some(learner(7)),
-        "two learners may not vote"
+        Some(add_learner(7)),
+        "a standby is missing, because two learners may not vote"
     );
 }
 
@@ -452,8 +460,8 @@ fn a_surplus_standby_is_removed() {
 #[test]
 fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
-    scenario.candidate(2).evicting = true;
-    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
+    scenario.candidate(2).has_notice = true;
+    assert_eq!(scenario.plan(), Some(set_voters(&[1, 3, 4])));
     scenario.progress(3).gone = true;
     assert_eq!(scenario.plan(), None, "a remaining voter is gone");
     scenario.progress(3).gone = false;
@@ -463,7 +471,7 @@ fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
     scenario.status.configuration.learners.insert(PeerId(5));
     assert_eq!(
         scenario.plan(),
-        Some(voters(&[1, 3, 5])),
+        Some(set_voters(&[1, 3, 5])),
         "another standby takes over"
     );
 }
@@ -471,8 +479,8 @@ fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
 #[test]
 fn dead_learners_are_removed() {
     let scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]).with_dead(&[5]);
-    let gone = Change::RemoveLearners(set(&[5]));
-    assert_eq!(scenario.plan(), Some(gone));
+    let removal = Change::RemoveLearners(peer_set(&[5]));
+    assert_eq!(scenario.plan(), Some(removal));
 }
 
 #[test]
@@ -480,7 +488,11 @@ fn candidates_become_learners_until_there_are_enough_standbys() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
     scenario.candidate(7);
     scenario.candidate(6).zone = "z1".into();
-    assert_eq!(scenario.plan(), Some(learner(7)), "a new zone comes first");
+    assert_eq!(
+        scenario.plan(),
+        Some(add_learner(7)),
+        "a new zone comes first"
+    );
     let mut full = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     full.candidate(7);
     assert_eq!(full.plan(), None);
@@ -493,14 +505,14 @@ fn a_dead_member_does_not_count_as_a_standby() {
         scenario.progress(peer).caught_up = false;
     }
     scenario.candidate(7);
-    assert_eq!(scenario.plan(), Some(learner(7)));
+    assert_eq!(scenario.plan(), Some(add_learner(7)));
 }
 
 #[test]
-fn a_node_that_is_silent_evicting_dead_or_non_voting_is_not_added() {
-    let disqualifications: [fn(&mut Candidate); 4] = [
+fn a_node_that_is_silent_terminating_dead_or_non_voting_is_not_added() {
+    let disqualifications: [fn(&mut MemberCandidate); 4] = [
         |c| c.silent = Duration::from_secs(6),
-        |c| c.evicting = true,
+        |c| c.has_notice = true,
         |c| c.proven_dead = true,
         |c| c.may_vote = false,
     ];

@@ -35,8 +35,8 @@ fn configuration(learners: &[u64]) -> Configuration {
 struct Case {
     reports: BTreeMap<String, RecoveryReport>,
     processes: BTreeMap<PeerId, ProcessInfo>,
-    gone: BTreeSet<PeerId>,
-    dead: BTreeSet<String>,
+    gone_in_cloud: BTreeSet<PeerId>,
+    declared_dead: BTreeSet<String>,
 }
 
 impl Case {
@@ -45,9 +45,12 @@ impl Case {
         let configuration = configuration(learners);
         let mut case = Self {
             reports: BTreeMap::new(),
-            processes: configuration.members().map(|m| (m, process(m.0))).collect(),
-            gone: BTreeSet::new(),
-            dead: BTreeSet::new(),
+            processes: configuration
+                .members()
+                .map(|peer| (peer, process(peer.0)))
+                .collect(),
+            gone_in_cloud: BTreeSet::new(),
+            declared_dead: BTreeSet::new(),
         };
         for (number, term, index) in answers {
             let summary = RaftSummary {
@@ -84,7 +87,7 @@ impl Case {
     }
 
     fn with_dead(mut self, names: &[&str]) -> Self {
-        self.dead = names.iter().map(|&name| name.to_owned()).collect();
+        self.declared_dead = names.iter().map(|&name| name.to_owned()).collect();
         self
     }
 
@@ -101,13 +104,20 @@ impl Case {
             .expect("the peer has Raft state")
     }
 
+    /// Makes the plan with peer 1 as the coordinator.
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
-        self.plan_of(id(1))
+        self.plan_with_coordinator(id(1))
     }
 
-    fn plan_of(&self, own: PeerId) -> Result<RecoveryPlan, RecoveryRefused> {
+    fn plan_with_coordinator(&self, own_id: PeerId) -> Result<RecoveryPlan, RecoveryRefused> {
         let (reports, processes) = (&self.reports, &self.processes);
-        plan_recovery(own, reports, processes, &self.gone, &self.dead)
+        plan_recovery(
+            own_id,
+            reports,
+            processes,
+            &self.gone_in_cloud,
+            &self.declared_dead,
+        )
     }
 
     fn error_text(&self) -> String {
@@ -142,33 +152,30 @@ fn a_newer_process_with_the_same_name_machine_and_address_proves_the_older_dead(
     assert_eq!(evidence(&plan, 2), Some(superseded));
     assert!(
         !plan.members.contains_key(&id(22)),
-        "the new process is no member"
+        "the new process should not be a member"
     );
 }
 
 #[test]
 fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
-    let [mut name, mut machine, mut address] = [process(2), process(2), process(2)];
-    (name.machine, name.address) = ("other".into(), "other:7443".into());
-    (machine.name, machine.address) = ("other".into(), "other:7443".into());
-    (address.name, address.machine) = ("other".into(), "other".into());
-    let moved = ProcessInfo {
+    let [mut same_name, mut same_machine, mut same_address] = [process(2), process(2), process(2)];
+    (same_name.machine, same_name.address) = ("other".into(), "other:7443".into());
+    (same_machine.name, same_machine.address) = ("other".into(), "other:7443".into());
+    (same_address.name, same_address.machine) = ("other".into(), "other".into());
+    let same_name_and_machine = ProcessInfo {
         address: "other:7443".into(),
         ..process(2)
     };
-    for other_process in [name, machine, address, moved] {
+    for other_process in [same_name, same_machine, same_address, same_name_and_machine] {
         let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
         case.add_report(22, other_process.clone(), None);
-        let refused = case.error_text();
-        assert!(
-            refused.contains("n2 (voter)"),
-            "{other_process:?}: {refused}"
-        );
+        let error = case.error_text();
+        assert!(error.contains("n2 (voter)"), "{other_process:?}: {error}");
     }
 }
 
 #[test]
-fn the_greatest_last_term_wins_then_the_greatest_index_and_learners_count() {
+fn the_log_with_the_greatest_term_and_index_wins_even_on_a_learner() {
     let winner = |peer_4: (Term, Index), peer_5: (Term, Index)| {
         let answers = [(1, 4, 8), (4, peer_4.0, peer_4.1), (5, peer_5.0, peer_5.1)];
         let case = Case::new(&[4, 5], &answers).with_dead(&["n2", "n3"]);
@@ -192,7 +199,7 @@ fn the_log_of_a_later_epoch_wins_even_if_it_is_shorter() {
 }
 
 #[test]
-fn promised_epoch_is_skipped() {
+fn the_new_epoch_is_higher_than_any_promised_epoch() {
     let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
     (case.summary(4).promised, case.summary(4).frozen) = (3, true);
     let plan = case.plan().unwrap();
@@ -202,31 +209,31 @@ fn promised_epoch_is_skipped() {
 #[test]
 fn the_cloud_proves_a_death_unless_the_member_answers() {
     let mut case = Case::new(&[], &[(1, 4, 8)]);
-    case.gone = BTreeSet::from([id(2)]);
-    let refused = case.error_text();
-    assert!(refused.starts_with("n3 (voter) does not"), "{refused}");
-    case.gone.insert(id(3));
+    case.gone_in_cloud = BTreeSet::from([id(2)]);
+    let error = case.error_text();
+    assert!(error.starts_with("n3 (voter) does not"), "{error}");
+    case.gone_in_cloud.insert(id(3));
     let plan = case.plan().unwrap();
     assert_eq!(evidence(&plan, 2), Some(Evidence::Cloud));
     assert_eq!(evidence(&plan, 3), Some(Evidence::Cloud));
-    let mut answering = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]);
-    answering.gone = [2, 3, 4].map(id).into();
-    let plan = answering.plan().unwrap();
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]);
+    case.gone_in_cloud = [2, 3, 4].map(id).into();
+    let plan = case.plan().unwrap();
     assert_eq!((plan.winner, evidence(&plan, 4)), (id(4), None));
 }
 
 #[test]
 fn silence_does_not_prove_a_death() {
-    let refused = Case::new(&[], &[(1, 4, 8)]).error_text();
+    let error = Case::new(&[], &[(1, 4, 8)]).error_text();
     assert!(
-        refused.starts_with("n2 (voter), n3 (voter) do not answer and are not proven dead"),
-        "{refused}"
+        error.starts_with("n2 (voter), n3 (voter) do not answer and are not proven dead"),
+        "{error}"
     );
-    assert!(refused.contains("--dead n2,n3"), "{refused}");
-    let refused = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2"]).error_text();
+    assert!(error.contains("--dead n2,n3"), "{error}");
+    let error = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2"]).error_text();
     assert!(
-        refused.starts_with("n3 (voter) does not answer and is not proven dead"),
-        "{refused}"
+        error.starts_with("n3 (voter) does not answer and is not proven dead"),
+        "{error}"
     );
 }
 
@@ -245,7 +252,10 @@ fn answering_node_cannot_be_declared_dead() {
     let answers = [(1, 4, 8), (4, 4, 8)];
     let case = Case::new(&[4], &answers).with_dead(&["n2", "n3", "n4"]);
     let name = "n4".to_owned();
-    assert_eq!(case.plan(), Err(RecoveryRefused::SaidDeadAnswers { name }));
+    assert_eq!(
+        case.plan(),
+        Err(RecoveryRefused::DeclaredDeadButAnswers { name })
+    );
 }
 
 #[test]
@@ -260,16 +270,13 @@ fn an_unknown_name_is_an_error() {
 #[test]
 fn a_member_without_a_known_name_is_named_by_its_incarnation() {
     let incarnation = id(3).to_string();
-    let case = |dead: &[&str]| {
-        let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(dead);
+    let case = |declared_dead: &[&str]| {
+        let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(declared_dead);
         case.processes.remove(&id(3));
         case
     };
-    let refused = case(&["n2"]).error_text();
-    assert!(
-        refused.contains(&format!("--dead {incarnation}")),
-        "{refused}"
-    );
+    let error = case(&["n2"]).error_text();
+    assert!(error.contains(&format!("--dead {incarnation}")), "{error}");
     let plan = case(&["n2", &incarnation]).plan().unwrap();
     assert_eq!(evidence(&plan, 3), Some(Evidence::Operator));
     assert_eq!(plan.members[&id(3)].process.name, incarnation);
@@ -311,7 +318,7 @@ fn in_a_joint_configuration_losing_either_majority_allows_recovery() {
     }
     let plan = case.plan().unwrap();
     assert_eq!(plan.members.len(), 5);
-    assert!(plan.members.values().all(|member| member.votes));
+    assert!(plan.members.values().all(|member| member.is_voter));
 }
 
 /// The cluster continued with other members. A node that was removed meanwhile must not start a second cluster.
@@ -342,17 +349,20 @@ fn a_second_concurrent_recovery_is_refused() {
     let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
     case.report(4).recovers = true;
     let name = "n4".to_owned();
-    assert_eq!(case.plan(), Err(RecoveryRefused::UnderWay { name }));
+    assert_eq!(
+        case.plan(),
+        Err(RecoveryRefused::AlreadyInProgress { name })
+    );
 }
 
 #[test]
 fn node_without_state_cannot_recover() {
-    let mut empty = Case::new(&[], &[(1, 0, 0)]).with_dead(&["n2", "n3"]);
-    assert_eq!(empty.plan(), Err(RecoveryRefused::NoState));
-    empty.report(1).summary = None;
-    assert_eq!(empty.plan(), Err(RecoveryRefused::NoReplica));
-    empty.reports.clear();
-    assert_eq!(empty.plan(), Err(RecoveryRefused::NoReplica));
+    let mut stateless_case = Case::new(&[], &[(1, 0, 0)]).with_dead(&["n2", "n3"]);
+    assert_eq!(stateless_case.plan(), Err(RecoveryRefused::NoState));
+    stateless_case.report(1).summary = None;
+    assert_eq!(stateless_case.plan(), Err(RecoveryRefused::NoReplica));
+    stateless_case.reports.clear();
+    assert_eq!(stateless_case.plan(), Err(RecoveryRefused::NoReplica));
 }
 
 #[test]
@@ -381,11 +391,11 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     let survivors: Vec<_> = plan.survivors().map(|(id, _, _)| id).collect();
     assert_eq!(survivors, [id(1), id(9)], "both peers should be survivors");
     let winner = &plan.members[&id(9)];
-    assert_eq!((winner.votes, &winner.contact[..]), (false, &b"n9"[..]));
-    let mut alone = Case::new(&[], &[(9, 4, 9)]).with_dead(&["n1", "n2", "n3"]);
-    alone.processes.insert(id(9), process(9));
+    assert_eq!((winner.is_voter, &winner.contact[..]), (false, &b"n9"[..]));
+    let mut without_members = Case::new(&[], &[(9, 4, 9)]).with_dead(&["n1", "n2", "n3"]);
+    without_members.processes.insert(id(9), process(9));
     assert_eq!(
-        alone.plan_of(id(9)),
+        without_members.plan_with_coordinator(id(9)),
         Err(RecoveryRefused::NotMember { name: "n9".into() })
     );
     for (removed_peer, member) in [((4, 8), (4, 8)), ((3, 9), (4, 8))] {
@@ -397,11 +407,15 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
 
 #[test]
 fn different_plans_have_different_tokens() {
-    let plan = |dead: &[&str], index| Case::new(&[], &[(1, 4, index)]).with_dead(dead).plan();
+    let plan = |declared_dead: &[&str], index| {
+        Case::new(&[], &[(1, 4, index)])
+            .with_dead(declared_dead)
+            .plan()
+    };
     let token = plan(&["n2", "n3"], 8).unwrap().token();
     assert_eq!(plan(&["n2", "n3"], 8).unwrap().token(), token);
     assert_ne!(plan(&["n2", "n3"], 9).unwrap().token(), token);
-    let mut promised = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
-    promised.summary(1).promised = 1;
-    assert_ne!(promised.plan().unwrap().token(), token);
+    let mut with_promise = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
+    with_promise.summary(1).promised = 1;
+    assert_ne!(with_promise.plan().unwrap().token(), token);
 }

@@ -53,9 +53,10 @@ pub struct Node {
     pub machine: StateMachine,
 }
 
-/// Output of a step, except messages.
+/// Something that a peer's step produced, other than a message.
 #[derive(Debug)]
 pub enum Event {
+    /// The role, the term or the known leader changed. Holds the text that scripts show.
     Role(String),
     Restored(Index),
     Applied(Vec<Entry>),
@@ -72,8 +73,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<PeerId, Node>,
     /// Messages sent and not yet delivered, oldest first.
     pub in_flight: VecDeque<Envelope>,
-    /// Ordered pairs of peers that cannot reach each other.
-    pub cut: BTreeSet<(PeerId, PeerId)>,
+    /// The cut connections, as `(sender, receiver)`. Messages on them are lost.
+    pub cut_connections: BTreeSet<(PeerId, PeerId)>,
     /// The events that the test has not taken yet.
     pub events: Vec<(PeerId, Event)>,
     seed: u64,
@@ -86,7 +87,7 @@ impl Cluster {
             config,
             nodes: BTreeMap::new(),
             in_flight: VecDeque::new(),
-            cut: BTreeSet::new(),
+            cut_connections: BTreeSet::new(),
             events: Vec::new(),
             seed,
         }
@@ -138,16 +139,16 @@ impl Cluster {
 
     /// Delivers one message, unless the connection is cut or the receiver has stopped.
     pub fn deliver(&mut self, envelope: Envelope) {
-        if !self.cut.contains(&(envelope.from, envelope.to)) {
+        if !self.cut_connections.contains(&(envelope.from, envelope.to)) {
             self.step(envelope.to, Input::Message(envelope));
         }
     }
 
     /// Ticks every peer whose deadline has passed.
     pub fn tick(&mut self) {
-        let due = |node: &Node| node.raft.deadline() <= self.now;
-        let due = self.nodes.iter().filter(|(_, node)| due(node));
-        for peer in due.map(|(peer, _)| *peer).collect::<Vec<_>>() {
+        let is_due = |node: &Node| node.raft.deadline() <= self.now;
+        let due_nodes = self.nodes.iter().filter(|(_, node)| is_due(node));
+        for peer in due_nodes.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             self.step(peer, Input::Tick);
         }
     }
@@ -163,6 +164,8 @@ impl Cluster {
             .map(|(peer, _)| *peer)
     }
 
+    /// Applies a step's output, records its events and queues its messages. If the peer asked for a snapshot, returns
+    /// the snapshot's index and data.
     fn handle_ready(&mut self, peer: PeerId, ready: Ready) -> Option<(Index, Bytes)> {
         let node = self.nodes.get_mut(&peer)?;
         let mut events = Vec::new();
@@ -188,10 +191,10 @@ impl Cluster {
         if !ready.committed.is_empty() {
             events.push(Event::Applied(ready.committed));
         }
-        let proposed = ready.proposed.into_iter();
-        events.extend(proposed.map(|(tag, answer)| Event::Proposed(tag, answer)));
-        let answered = ready.reads.into_iter();
-        events.extend(answered.map(|(tag, answer)| Event::Read(tag, answer)));
+        let proposal_answers = ready.proposed.into_iter();
+        events.extend(proposal_answers.map(|(tag, answer)| Event::Proposed(tag, answer)));
+        let read_answers = ready.reads.into_iter();
+        events.extend(read_answers.map(|(tag, answer)| Event::Read(tag, answer)));
         let snapshot = ready
             .snapshot_wanted
             .then(|| (node.machine.applied, node.machine.encode()));

@@ -1,7 +1,8 @@
-//! Tests how fast the Raft core and the membership plan together repair a cluster, with the timeouts used in production.
+//! Tests how fast the Raft core and the membership plan together repair a cluster, with the timeouts used in
+//! production.
 //!
-//! The network has no faults here. Peers die and other peers join. The test carries out the membership plan, as the
-//! leader's actor does in production.
+//! The network has no faults here. Peers die and other peers join. The membership plan (`plan_membership`) decides
+//! which members to add, promote or remove. The test applies these changes, as the leader's actor does in production.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cluster::{Cluster, contact};
-use crate::raft::{Candidate, Config, Input, Limits, PeerId, Role, Start, plan_membership};
+use crate::raft::{
+    Config, Input, MemberCandidate, MembershipLimits, PeerId, Role, Start, plan_membership,
+};
 
 /// The simulated clock advances by this much in each step. A message takes at most one step to arrive.
 const STEP: Duration = Duration::from_millis(1);
@@ -23,9 +26,9 @@ struct World {
 }
 
 impl World {
-    fn new(founders: u64, seed: u64) -> Self {
+    fn new(founder_count: u64, seed: u64) -> Self {
         let mut cluster = Cluster::new(Config::default(), seed);
-        cluster.bootstrap(&(1..=founders).map(PeerId).collect::<Vec<_>>());
+        cluster.bootstrap(&(1..=founder_count).map(PeerId).collect::<Vec<_>>());
         Self {
             cluster,
             proven_dead: BTreeSet::new(),
@@ -52,16 +55,16 @@ impl World {
 
     /// Lets time pass until `is_done` is true, and returns how long that took.
     fn run_until(&mut self, goal: &str, is_done: impl Fn(&Self) -> bool) -> Duration {
-        let since = self.cluster.now;
+        let started_at = self.cluster.now;
         while !is_done(self) {
             self.step();
-            let waited = self.cluster.now.saturating_sub(since);
+            let waited = self.cluster.now.saturating_sub(started_at);
             assert!(
                 waited < Duration::from_secs(60),
                 "timed out waiting for {goal}"
             );
         }
-        self.cluster.now.saturating_sub(since)
+        self.cluster.now.saturating_sub(started_at)
     }
 
     fn step(&mut self) {
@@ -74,26 +77,32 @@ impl World {
         if self.steps.is_multiple_of(PLAN_EVERY_STEPS)
             && let Some(leader) = self.cluster.leader()
         {
-            self.plan(leader);
+            self.run_membership_plan(leader);
         }
     }
 
-    fn plan(&mut self, leader: PeerId) {
+    fn run_membership_plan(&mut self, leader: PeerId) {
         let status = self.cluster.nodes[&leader].raft.status(self.cluster.now);
         let living = self.cluster.nodes.keys().map(|peer| (*peer, false));
         let dead = self.proven_dead.iter().map(|peer| (*peer, true));
         let candidates = living.chain(dead).map(|(peer, proven_dead)| {
-            let candidate = Candidate {
+            let candidate = MemberCandidate {
                 proven_dead,
                 may_vote: true,
                 name: format!("n{}", peer.0),
                 contact: contact(peer),
-                ..Candidate::default()
+                ..MemberCandidate::default()
             };
             (peer, candidate)
         });
-        let candidates: BTreeMap<PeerId, Candidate> = candidates.collect();
-        let change = plan_membership(&status, &candidates, 3, &Limits::default());
+        let candidates: BTreeMap<PeerId, MemberCandidate> = candidates.collect();
+        let voters_wanted = 3;
+        let change = plan_membership(
+            &status,
+            &candidates,
+            voters_wanted,
+            &MembershipLimits::default(),
+        );
         if let Some(change) = change {
             self.cluster.step(leader, Input::Reconfigure(0, change));
         }
@@ -114,6 +123,7 @@ impl World {
             })
     }
 
+    /// Whether there is a leader that has appended an entry in its own term.
     fn has_leader(&self) -> bool {
         self.cluster.leader().is_some_and(|leader| {
             let node = &self.cluster.nodes[&leader];
@@ -149,8 +159,8 @@ fn a_vanished_leader_is_replaced_after_an_election_timeout() {
         world.run_until("a first leader", World::has_leader);
         let leader = world.cluster.leader().expect("there is a leader");
         world.vanish(leader);
-        let took = world.run_until("another leader", World::has_leader);
-        assert!(took < Duration::from_millis(1_200), "took {took:?}");
+        let elapsed = world.run_until("another leader", World::has_leader);
+        assert!(elapsed < Duration::from_millis(1_200), "took {elapsed:?}");
     }
 }
 
@@ -162,7 +172,7 @@ fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
         world.join(peer);
     }
     world.run_until("three voters", World::is_healthy);
-    for next in 5..=10 {
+    for new_peer in 5..=10 {
         world.propose();
         let leader = world.cluster.leader().expect("there is a leader");
         let configuration = world.cluster.nodes[&leader].raft.log.configuration();
@@ -171,8 +181,9 @@ fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
             .first()
             .expect("the cluster has three voters");
         world.kill(victim);
-        world.join(next);
-        let limit = if next % 2 == 0 {
+        world.join(new_peer);
+        // Every second victim is proven dead. The others are only silent.
+        let time_limit = if new_peer % 2 == 0 {
             world.proven_dead.insert(victim);
             // If the victim was the leader, the new leader needs a second to see that a standby has caught up.
             Duration::from_millis(1_500)
@@ -180,8 +191,8 @@ fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
             // A silent voter counts as dead only after ten seconds.
             Duration::from_secs(11)
         };
-        let took = world.run_until("three voters again", World::is_healthy);
-        assert!(took < limit, "took {took:?}");
+        let elapsed = world.run_until("three voters again", World::is_healthy);
+        assert!(elapsed < time_limit, "took {elapsed:?}");
     }
     let leader = world.cluster.leader().expect("there is a leader");
     assert_eq!(world.cluster.nodes[&leader].machine.commands.len(), 6);

@@ -12,7 +12,8 @@
 //!   messages are left
 //! - `lose [from=1] [to=2]`, `double`, `reverse`: loses the messages in flight, duplicates them, or reverses their
 //!   order
-//! - `cut 1 2`, `mend`: cuts the connection between two peers; restores all connections
+//! - `cut 1 2`: cuts the connection between two peers
+//! - `mend`: restores all connections
 //! - `tick MS`: time passes in steps of 5 ms and peers act, but nothing is delivered
 //! - `run MS`: like `tick`, but every message is delivered at once; only events are shown
 //! - `status [1]`, `log 1`, `machine 1`, `counters 1`
@@ -31,24 +32,24 @@ use super::cluster::{CLUSTER, Cluster, contact};
 use super::show;
 use crate::raft::{Change, ClusterId, Config, Envelope, Input, Message, PeerId, Start, Tag};
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type ScriptResult<T> = Result<T, Box<dyn Error>>;
 
 struct Script {
     cluster: Cluster,
-    next_tag: Tag,
+    last_tag: Tag,
 }
 
 impl Runner for Script {
     type Command = Command;
 
-    fn run(&mut self, command: &Command, _: &Context) -> Outcome<String> {
+    fn run(&mut self, command: &Command, _: &Context) -> ScriptResult<String> {
         let mut args = command.consume_args();
         let mut out = String::new();
         match command.name.as_str() {
             "cluster" => self.start_cluster(&mut args)?,
             "deliver" => self.deliver(&mut args, &mut out)?,
             "lose" => {
-                let lost = self.take_selected(&mut args)?;
+                let lost = self.take_by_arguments(&mut args)?;
                 writeln!(out, "lost {}", lost.len())?;
             }
             "double" => self
@@ -57,15 +58,17 @@ impl Runner for Script {
                 .extend(self.cluster.in_flight.clone()),
             "reverse" => self.cluster.in_flight.make_contiguous().reverse(),
             "cut" => {
-                let (a, b) = (peer(&mut args)?, peer(&mut args)?);
-                self.cluster.cut.extend([(a, b), (b, a)]);
+                let (a, b) = (peer_argument(&mut args)?, peer_argument(&mut args)?);
+                self.cluster.cut_connections.extend([(a, b), (b, a)]);
             }
-            "mend" => self.cluster.cut.clear(),
-            "tick" => self.advance_time(number(&mut args)?, false),
-            "run" => self.advance_time(number(&mut args)?, true),
+            "mend" => self.cluster.cut_connections.clear(),
+            "tick" | "run" => {
+                let should_deliver = command.name == "run";
+                self.advance_time(number_argument(&mut args)?, should_deliver);
+            }
             "status" => self.status(&mut args, &mut out)?,
             "log" => {
-                let log = &self.node(peer(&mut args)?)?.raft.log;
+                let log = &self.node(peer_argument(&mut args)?)?.raft.log;
                 let kept = (log.base() + 1..=log.last()).filter_map(|index| log.get(index));
                 writeln!(
                     out,
@@ -75,16 +78,16 @@ impl Runner for Script {
                 )?;
             }
             "counters" => {
-                let counters = self.node(peer(&mut args)?)?.raft.counters();
+                let counters = self.node(peer_argument(&mut args)?)?.raft.counters();
                 writeln!(out, "{counters:#?}")?;
             }
             "machine" => {
-                let machine = &self.node(peer(&mut args)?)?.machine;
+                let machine = &self.node(peer_argument(&mut args)?)?.machine;
                 let commands = machine.commands.join(&b' ');
                 let commands = String::from_utf8_lossy(&commands).into_owned();
                 writeln!(out, "{}: {commands}", machine.applied)?;
             }
-            _ => self.send_input(command, &mut args)?,
+            _ => self.run_peer_command(command, &mut args)?,
         }
         args.reject_next()?;
         self.write_events(&mut out)?;
@@ -96,13 +99,13 @@ impl Script {
     fn new() -> Self {
         Self {
             cluster: Cluster::new(Config::default(), 1),
-            next_tag: 0,
+            last_tag: 0,
         }
     }
 
-    fn start_cluster(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<()> {
+    fn start_cluster(&mut self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<()> {
         let mut config = Config::default();
-        let bounds = [
+        let settings = [
             ("log_entries_kept", &mut config.log_entries_kept),
             ("log_bytes_kept", &mut config.log_bytes_kept),
             ("append", &mut config.append_bytes_max),
@@ -110,9 +113,9 @@ impl Script {
             ("window", &mut config.inflight_messages_max),
             ("uncommitted", &mut config.uncommitted_bytes_max),
         ];
-        for (name, bound) in bounds {
+        for (name, setting) in settings {
             if let Some(value) = keyed_argument(args, name)? {
-                *bound = value;
+                *setting = value;
             }
         }
         let mut founders = Vec::new();
@@ -124,9 +127,13 @@ impl Script {
         Ok(())
     }
 
-    /// Commands that send one input to one peer.
-    fn send_input(&mut self, command: &Command, args: &mut ArgumentConsumer<'_>) -> Outcome<()> {
-        let to = peer(args)?;
+    /// Runs a command that concerns one peer: starts or stops the peer, or sends it one input.
+    fn run_peer_command(
+        &mut self,
+        command: &Command,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> ScriptResult<()> {
+        let to = peer_argument(args)?;
         let input = match command.name.as_str() {
             "join" => {
                 self.cluster.start(to, Start::Join);
@@ -138,19 +145,19 @@ impl Script {
             }
             "campaign" => {
                 let node = self.cluster.nodes.get_mut(&to).ok_or("no such peer")?;
-                node.raft.deadline = self.cluster.now;
+                node.raft.election_deadline = self.cluster.now;
                 node.raft.leader = None;
                 Input::Tick
             }
-            "unreachable" => Input::Unreachable(peer(args)?),
-            "transfer" => Input::Transfer(peer(args)?),
+            "unreachable" => Input::Unreachable(peer_argument(args)?),
+            "transfer" => Input::Transfer(peer_argument(args)?),
             "propose" => {
                 let payloads = std::iter::from_fn(|| args.next_pos());
                 let payloads = payloads.map(|payload| Bytes::from(payload.to_owned()));
                 Input::Propose(self.new_tag(), payloads.collect())
             }
             "read" => Input::Read(self.new_tag()),
-            "change" => Input::Reconfigure(self.new_tag(), change(args)?),
+            "change" => Input::Reconfigure(self.new_tag(), change_argument(args)?),
             "forge" => Input::Message(forged_envelope(to, args)?),
             name => return Err(format!("no command {name}").into()),
         };
@@ -158,15 +165,15 @@ impl Script {
         Ok(())
     }
 
-    fn deliver(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> Outcome<()> {
+    fn deliver(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> ScriptResult<()> {
         let turns = keyed_argument(args, "turns")?.unwrap_or(usize::MAX);
         let filter = MessageFilter::parse(args)?;
         for _ in 0..turns {
-            let due = self.take(&filter);
-            if due.is_empty() {
+            let envelopes = self.take_matching(&filter);
+            if envelopes.is_empty() {
                 break;
             }
-            for envelope in due {
+            for envelope in envelopes {
                 writeln!(out, "{}", crate::raft::show::envelope(&envelope))?;
                 self.cluster.deliver(envelope);
                 self.write_events(out)?;
@@ -185,7 +192,7 @@ impl Script {
         }
     }
 
-    fn status(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> Outcome<()> {
+    fn status(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> ScriptResult<()> {
         let selected = args.next_pos().map(str::parse).transpose()?;
         for (peer, node) in &self.cluster.nodes {
             if selected.is_none_or(|selected: u64| selected == peer.0) {
@@ -195,34 +202,38 @@ impl Script {
         Ok(())
     }
 
-    fn write_events(&mut self, out: &mut String) -> Outcome<()> {
+    fn write_events(&mut self, out: &mut String) -> ScriptResult<()> {
         for (peer, event) in self.cluster.events.drain(..) {
             writeln!(out, "n{}: {}", peer.0, show::event(&event))?;
         }
         Ok(())
     }
 
-    fn take_selected(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<VecDeque<Envelope>> {
+    fn take_by_arguments(
+        &mut self,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> ScriptResult<VecDeque<Envelope>> {
         let filter = MessageFilter::parse(args)?;
-        Ok(self.take(&filter))
+        Ok(self.take_matching(&filter))
     }
 
-    fn take(&mut self, filter: &MessageFilter) -> VecDeque<Envelope> {
+    /// Removes the matching messages from those in flight, and returns them.
+    fn take_matching(&mut self, filter: &MessageFilter) -> VecDeque<Envelope> {
         let in_flight = std::mem::take(&mut self.cluster.in_flight);
-        let (taken, left) = in_flight
+        let (taken, remaining) = in_flight
             .into_iter()
             .partition(|envelope| filter.matches(envelope));
-        self.cluster.in_flight = left;
+        self.cluster.in_flight = remaining;
         taken
     }
 
-    fn node(&self, peer: PeerId) -> Outcome<&super::cluster::Node> {
+    fn node(&self, peer: PeerId) -> ScriptResult<&super::cluster::Node> {
         Ok(self.cluster.nodes.get(&peer).ok_or("no such peer")?)
     }
 
     fn new_tag(&mut self) -> Tag {
-        self.next_tag += 1;
-        self.next_tag
+        self.last_tag += 1;
+        self.last_tag
     }
 }
 
@@ -233,7 +244,7 @@ struct MessageFilter {
 }
 
 impl MessageFilter {
-    fn parse(args: &mut ArgumentConsumer<'_>) -> Outcome<Self> {
+    fn parse(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Self> {
         Ok(Self {
             from: keyed_argument(args, "from")?,
             to: keyed_argument(args, "to")?,
@@ -246,22 +257,22 @@ impl MessageFilter {
     }
 }
 
-fn number(args: &mut ArgumentConsumer<'_>) -> Outcome<u64> {
+fn number_argument(args: &mut ArgumentConsumer<'_>) -> ScriptResult<u64> {
     Ok(args.next_pos().ok_or("a number is missing")?.parse()?)
 }
 
-fn keyed_argument<T>(args: &mut ArgumentConsumer<'_>, name: &str) -> Outcome<Option<T>>
+fn keyed_argument<T>(args: &mut ArgumentConsumer<'_>, name: &str) -> ScriptResult<Option<T>>
 where
     T: FromStr<Err: Error + 'static>,
 {
     Ok(args.take_key(name).map(str::parse).transpose()?)
 }
 
-fn peer(args: &mut ArgumentConsumer<'_>) -> Outcome<PeerId> {
-    number(args).map(PeerId)
+fn peer_argument(args: &mut ArgumentConsumer<'_>) -> ScriptResult<PeerId> {
+    number_argument(args).map(PeerId)
 }
 
-fn change(args: &mut ArgumentConsumer<'_>) -> Outcome<Change> {
+fn change_argument(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Change> {
     if let Some(added) = keyed_argument(args, "add")? {
         return Ok(Change::AddLearner(PeerId(added), contact(PeerId(added))));
     }
@@ -275,7 +286,8 @@ fn change(args: &mut ArgumentConsumer<'_>) -> Outcome<Change> {
     Ok(Change::SetVoters(voters?))
 }
 
-fn forged_envelope(to: PeerId, args: &mut ArgumentConsumer<'_>) -> Outcome<Envelope> {
+/// A message from the unknown peer 99. The arguments can change its cluster, epoch, term and receiver.
+fn forged_envelope(to: PeerId, args: &mut ArgumentConsumer<'_>) -> ScriptResult<Envelope> {
     let cluster = ClusterId {
         id: keyed_argument(args, "cluster")?.unwrap_or(CLUSTER.id),
         epoch: keyed_argument(args, "epoch")?.unwrap_or(0),

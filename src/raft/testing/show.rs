@@ -11,17 +11,20 @@ pub fn event(event: &Event) -> String {
         Event::Restored(index) => format!("restored {index}"),
         Event::Applied(applied) => format!("applied {}", entries(applied)),
         Event::Proposed(tag, Ok((index, term))) => format!("proposal {tag} at {index}@{term}"),
-        Event::Proposed(tag, Err(error)) => format!("proposal {tag} refused: {}", refusal(error)),
+        Event::Proposed(tag, Err(error)) => {
+            format!("proposal {tag} refused: {}", format_rejection(error))
+        }
         Event::Read(tag, Ok(index)) => format!("read {tag} at {index}"),
-        Event::Read(tag, Err(error)) => format!("read {tag} refused: {}", refusal(error)),
+        Event::Read(tag, Err(error)) => format!("read {tag} refused: {}", format_rejection(error)),
         Event::SnapshotWanted => "snapshot wanted".into(),
     }
 }
 
-fn refusal(error: &Rejected) -> String {
+fn format_rejection(error: &Rejected) -> String {
     match error {
         Rejected::NotLeader { leader: Some(peer) } => format!("n{} leads", peer.0),
         Rejected::NotLeader { leader: None } => "no leader".into(),
+        // The reason has peer ids as 16 hex digits. Shorten `0000000000000004` to `n4`.
         Rejected::InvalidChange(reason) => reason.replace("000000000000000", "n"),
         other => other.to_string(),
     }

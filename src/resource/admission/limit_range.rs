@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{
     Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, PodSpec,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use serde_json::{Value, json};
 
 use super::quota;
-use crate::resource::cache::pods::{Part, totals};
-use crate::resource::schema::json::{ensure_object, items};
+use crate::resource::cache::pods::{AmountKind, totals};
+use crate::resource::schema::json::{ensure_object, items_mut};
 use crate::resource::schema::quantity::Quantity;
 
 /// The annotation that lists the defaults that a pod got from a LimitRange.
@@ -23,44 +23,44 @@ const CLAIM: &str = "PersistentVolumeClaim";
 /// Requests or limits by resource name: the parsed amount and its original text.
 type Amounts = BTreeMap<String, (Quantity, String)>;
 
-/// Adds the range's default requests and limits to the containers of a new pod. Values that are already set stay.
+/// Adds the range's default requests and limits to the containers of a new pod. Values that are already set are kept.
 pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
     let (mut requests, mut limits) = (BTreeMap::new(), BTreeMap::new());
     for item in items_of(range, CONTAINER) {
         requests.extend(item.default_request.iter().flatten());
         limits.extend(item.default.iter().flatten());
     }
-    let mut applied = Vec::new();
+    let mut descriptions = Vec::new();
     for (list, container_kind) in [
         ("containers", "container"),
         ("initContainers", "init container"),
     ] {
-        for container in items(&mut pod["spec"], list) {
+        for container in items_mut(&mut pod["spec"], list) {
             let name = container["name"].as_str().unwrap_or_default().to_owned();
             let resources = ensure_object(container, "resources");
-            for (part, noun, defaults) in [
+            for (field, noun, defaults) in [
                 ("requests", "request", &requests),
                 ("limits", "limit", &limits),
             ] {
-                let mut defaulted = Vec::new();
+                let mut defaulted_names = Vec::new();
                 for (resource, amount) in defaults {
-                    if resources[part][resource.as_str()].is_null() {
-                        ensure_object(resources, part)[resource.as_str()] = json!(amount);
-                        defaulted.push(resource.as_str());
+                    if resources[field][resource.as_str()].is_null() {
+                        ensure_object(resources, field)[resource.as_str()] = json!(amount);
+                        defaulted_names.push(resource.as_str());
                     }
                 }
-                if !defaulted.is_empty() {
-                    applied.push(format!(
+                if !defaulted_names.is_empty() {
+                    descriptions.push(format!(
                         "{} {noun} for {container_kind} {name}",
-                        defaulted.join(", ")
+                        defaulted_names.join(", ")
                     ));
                 }
             }
         }
     }
-    if !applied.is_empty() {
-        let applied = format!("LimitRanger plugin set: {}", applied.join("; "));
-        ensure_object(&mut pod["metadata"], "annotations")[DEFAULTS_ANNOTATION] = applied.into();
+    if !descriptions.is_empty() {
+        let annotation = format!("LimitRanger plugin set: {}", descriptions.join("; "));
+        ensure_object(&mut pod["metadata"], "annotations")[DEFAULTS_ANNOTATION] = annotation.into();
     }
 }
 
@@ -70,18 +70,22 @@ pub(crate) fn pod_violations(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
     for item in items_of(range, CONTAINER) {
         let init = pod.init_containers.iter().flatten();
         for container in pod.containers.iter().chain(init) {
-            let (requests, limits) = resources(container);
-            violations.extend(check(item, &requests, &limits));
+            let (requests, limits) = requests_and_limits(container);
+            violations.extend(item_violations(item, &requests, &limits));
         }
     }
     for item in items_of(range, POD) {
-        let sums = |part| {
-            let sums = totals(pod, part).unwrap_or_default().into_iter();
-            let sums = sums.map(|(name, sum)| (name.to_owned(), quota::amount(name, sum)));
-            sums.map(|(name, sum)| (name.clone(), (sum, quota::text(&name, sum))))
+        let pod_totals = |amount_kind| {
+            let sums = totals(pod, amount_kind).unwrap_or_default().into_iter();
+            let sums = sums.map(|(name, sum)| (name.to_owned(), quota::to_quantity(name, sum)));
+            sums.map(|(name, sum)| (name.clone(), (sum, quota::format_amount(&name, sum))))
                 .collect()
         };
-        violations.extend(check(item, &sums(Part::Requests), &sums(Part::Limits)));
+        violations.extend(item_violations(
+            item,
+            &pod_totals(AmountKind::Requests),
+            &pod_totals(AmountKind::Limits),
+        ));
     }
     violations
 }
@@ -94,7 +98,7 @@ pub(crate) fn claim_violations(range: &LimitRange, claim: &PersistentVolumeClaim
     // A claim has no limits, so the maximum applies to its request.
     let items = items_of(range, CLAIM);
     items
-        .flat_map(|item| check(item, &requests, &requests))
+        .flat_map(|item| item_violations(item, &requests, &requests))
         .map(|violation| violation.replace("No limit", "No request"))
         .map(|violation| violation.replace("but limit is", "but request is"))
         .collect()
@@ -105,7 +109,7 @@ fn items_of<'a>(range: &'a LimitRange, kind: &str) -> impl Iterator<Item = &'a L
     items.filter(move |item| item.type_ == kind)
 }
 
-fn resources(container: &Container) -> (Amounts, Amounts) {
+fn requests_and_limits(container: &Container) -> (Amounts, Amounts) {
     let resources = container.resources.as_ref();
     (
         amounts(resources.and_then(|resources| resources.requests.as_ref())),
@@ -114,9 +118,9 @@ fn resources(container: &Container) -> (Amounts, Amounts) {
 }
 
 /// Parses the amounts of a resource list. Validation has already rejected amounts that cannot be parsed.
-fn amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts {
+fn amounts(list: Option<&BTreeMap<String, QuantityText>>) -> Amounts {
     let list = list.into_iter().flatten();
-    let parse = |(name, text): (&String, &Text)| {
+    let parse = |(name, text): (&String, &QuantityText)| {
         let amount = Quantity::parse(&text.0).ok()?;
         Some((name.clone(), (amount, text.0.clone())))
     };
@@ -125,7 +129,7 @@ fn amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts {
 
 /// Returns a message for each minimum, maximum or ratio of `item` that is violated. Corresponds to Kubernetes'
 /// `minConstraint`, `maxConstraint` and `limitRequestRatioConstraint`.
-fn check(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<String> {
+fn item_violations(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<String> {
     let (mut violations, limit_type) = (Vec::new(), &item.type_);
     for (name, (min, text)) in amounts(item.min.as_ref()) {
         let rule = format!("minimum {name} usage per {limit_type} is {text}");
@@ -168,7 +172,7 @@ fn check(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<Str
             }
             (Some(request), Some(limit)) => {
                 let ratio = limit.ratio(request);
-                if ratio > max.ratio(Quantity::whole(1)) {
+                if ratio > max.ratio(Quantity::from_units(1)) {
                     violations.push(format!("{rule}, but provided ratio is {ratio:.6}"));
                 }
             }
@@ -198,7 +202,8 @@ mod tests {
             {"name": "b", "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "1", "memory": "2Gi"}}},
         ]));
         set_defaults(&range, &mut defaulted_pod);
-        let resources = |at: usize| defaulted_pod["spec"]["containers"][at]["resources"].clone();
+        let resources =
+            |index: usize| defaulted_pod["spec"]["containers"][index]["resources"].clone();
         assert_eq!(
             resources(0),
             json!({"limits": {"cpu": "500m", "memory": "1Gi"}, "requests": {"cpu": "100m", "memory": "1Gi"}})
@@ -217,7 +222,8 @@ mod tests {
         assert_eq!(defaulted_pod, before);
     }
 
-    /// Test cases: a rule, its amount, the container's request, its limit, and the expected message.
+    /// Test cases: a rule, the rule's amount, the container's request, the container's limit, and the expected message.
+    /// An empty string means none.
     const CASES: [(&str, &str, &str, &str, &str); 12] = [
         (
             "min",
@@ -296,8 +302,8 @@ mod tests {
                 json!({"cpu": text})
             }
         };
-        for (rule, bound, request, limit, expected) in CASES {
-            let item = json!({"type": "Container", rule: amount(bound)});
+        for (rule, rule_amount, request, limit, expected) in CASES {
+            let item = json!({"type": "Container", rule: amount(rule_amount)});
             let resources = json!({"requests": amount(request), "limits": amount(limit)});
             let containers = json!([{"name": "c", "resources": resources}]);
             let pod: PodSpec = serde_json::from_value(pod(&containers)["spec"].clone()).unwrap();

@@ -38,8 +38,8 @@ impl FromStr for Level {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = LEVELS.into_iter().find(|(_, name)| *name == text);
-        let unknown = || "must be one of privileged, baseline, restricted".to_owned();
-        found.map(|(level, _)| level).ok_or_else(unknown)
+        let error_message = || "must be one of privileged, baseline, restricted".to_owned();
+        found.map(|(level, _)| level).ok_or_else(error_message)
     }
 }
 
@@ -71,14 +71,14 @@ impl FromStr for Version {
     }
 }
 
-/// A level at a version: `baseline:latest`.
+/// A level, and the version of Kubernetes whose rules for that level apply. It is written like `baseline:latest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rule {
+pub(crate) struct VersionedLevel {
     pub(crate) level: Level,
     version: Version,
 }
 
-impl fmt::Display for Rule {
+impl fmt::Display for VersionedLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.version.0 {
             None => write!(f, "{}:latest", self.level),
@@ -98,8 +98,8 @@ const AUDIT: &str = "pod-security.kubernetes.io/audit";
 /// The levels that the labels of a namespace set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
-    pub(crate) enforce: Rule,
-    pub(crate) warn: Rule,
+    pub(crate) enforce: VersionedLevel,
+    pub(crate) warn: VersionedLevel,
 }
 
 impl Policy {
@@ -115,63 +115,70 @@ impl Policy {
             Some("kube-system") => Level::Privileged,
             _ => default,
         };
-        let rule_at = |level: Level| Rule {
+        let at_latest = |level: Level| VersionedLevel {
             level,
             version: Version::default(),
         };
-        let enforce = read_rule(labels, ENFORCE, rule_at(default), Level::Restricted, causes);
+        let enforce = read_level(
+            labels,
+            ENFORCE,
+            at_latest(default),
+            Level::Restricted,
+            causes,
+        );
         // The audit level has no effect yet. The label is read only to report an invalid value.
-        read_rule(labels, AUDIT, rule_at(default), Level::Privileged, causes);
-        // `warn` defaults to `enforce`, so a client that writes a workload learns at once that the pods will be refused.
+        read_level(labels, AUDIT, at_latest(default), Level::Privileged, causes);
+        // `warn` defaults to `enforce`. A client that writes a workload, such as a Deployment, is then warned at once
+        // that its pods will be refused.
         let default_warn = if labels[WARN].is_null() {
             enforce
         } else {
-            rule_at(default)
+            at_latest(default)
         };
-        let warn = read_rule(labels, WARN, default_warn, Level::Privileged, causes);
+        let warn = read_level(labels, WARN, default_warn, Level::Privileged, causes);
         Self { enforce, warn }
     }
 }
 
 /// Reads one label ([`ENFORCE`], [`WARN`] or [`AUDIT`]) and the matching `<label>-version` label.
-fn read_rule(
+fn read_level(
     labels: &Value,
     label: &str,
-    default: Rule,
+    default: VersionedLevel,
     level_if_invalid: Level,
     causes: &mut Causes,
-) -> Rule {
-    let mut rule = default;
+) -> VersionedLevel {
+    let mut versioned_level = default;
     let mut report_invalid = |label: &str, detail: &str| {
         causes.invalid(format!("metadata.labels[{label}]"), &labels[label], detail);
     };
     if let Some(text) = labels[label].as_str() {
-        rule.level = text.parse().unwrap_or_else(|detail: String| {
+        versioned_level.level = text.parse().unwrap_or_else(|detail: String| {
             report_invalid(label, &detail);
             level_if_invalid
         });
     }
     let version = format!("{label}-version");
     if let Some(text) = labels[&version].as_str() {
-        rule.version = text.parse().unwrap_or_else(|detail: String| {
+        versioned_level.version = text.parse().unwrap_or_else(|detail: String| {
             report_invalid(&version, &detail);
             Version::default()
         });
     }
-    rule
+    versioned_level
 }
 
-/// The rules that a pod or a template violates, each as a reason and details: `privileged (container "c" must not set
-/// …)`.
+/// The rules that a pod or a pod template violates. Each violation is a pair of a reason and its details, and is
+/// displayed like `privileged (container "c" must not set …)`.
 #[derive(Debug, Default)]
 pub(crate) struct Violations(Vec<(String, String)>);
 
 impl Violations {
-    /// Compares a pod's spec and its annotations with a rule.
-    pub(crate) fn of(rule: Rule, spec: &Value, annotations: &Value) -> Self {
-        let minor = rule.version.0.unwrap_or(KUBERNETES_MINOR);
-        Self(checks::run(
-            rule.level,
+    /// Checks a pod's spec and its annotations against the rules of a level.
+    pub(crate) fn of(versioned_level: VersionedLevel, spec: &Value, annotations: &Value) -> Self {
+        let minor = versioned_level.version.0.unwrap_or(KUBERNETES_MINOR);
+        Self(checks::find_violations(
+            versioned_level.level,
             minor.min(KUBERNETES_MINOR),
             spec,
             annotations,
@@ -192,8 +199,8 @@ impl Violations {
 
 impl fmt::Display for Violations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (reason, detail)) in self.0.iter().enumerate() {
-            let comma = if at > 0 { ", " } else { "" };
+        for (index, (reason, detail)) in self.0.iter().enumerate() {
+            let comma = if index > 0 { ", " } else { "" };
             write!(f, "{comma}{reason} ({detail})")?;
         }
         Ok(())
@@ -202,11 +209,11 @@ impl fmt::Display for Violations {
 
 /// `Baseline` if that level allows the pod, else `Privileged`.
 pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
-    let rule = Rule {
+    let versioned_level = VersionedLevel {
         level: Level::Baseline,
         version: Version::default(),
     };
-    if Violations::of(rule, spec, annotations).is_empty() {
+    if Violations::of(versioned_level, spec, annotations).is_empty() {
         Level::Baseline
     } else {
         Level::Privileged
@@ -216,7 +223,7 @@ pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
 /// Returns warnings about the existing `pods` of a namespace that violate the namespace's new `enforce` level.
 pub(crate) fn existing_pod_warnings(
     namespace: &str,
-    enforce: Rule,
+    enforce: VersionedLevel,
     pods: impl Iterator<Item = impl Borrow<Value>>,
 ) -> Vec<String> {
     let mut pods_by_reasons = BTreeMap::<String, Vec<String>>::new();
@@ -243,7 +250,7 @@ pub(crate) fn existing_pod_warnings(
             .map(|(reasons, pods)| match pods.len() - 1 {
                 0 => format!("{}: {reasons}", pods[0]),
                 1 => format!("{} (and 1 other pod): {reasons}", pods[0]),
-                more => format!("{} (and {more} other pods): {reasons}", pods[0]),
+                other_count => format!("{} (and {other_count} other pods): {reasons}", pods[0]),
             }),
     );
     warnings

@@ -16,7 +16,9 @@ use k8s_openapi::api::core::v1::{
 };
 
 use crate::resource::cache;
-use crate::resource::cache::pods::{Part, is_extended, is_terminated, pod_level_resources, totals};
+use crate::resource::cache::pods::{
+    AmountKind, is_extended, is_terminated, pod_level_resources, totals,
+};
 use crate::resource::kinds::registry::{Kind, kinds};
 use crate::resource::schema::quantity::Quantity;
 
@@ -53,7 +55,7 @@ pub(crate) const SERVICE_RESOURCES: [&str; 3] =
 pub(crate) const CLAIM_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 const STORAGE_CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
-/// The parts of an object that quotas need.
+/// An object whose usage is counted against quotas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Object<'a> {
     Pod(&'a Pod),
@@ -63,25 +65,25 @@ pub(crate) enum Object<'a> {
     Other,
 }
 
-/// Converts a sum to a quantity. Sums of CPU are in thousandths, all other sums in whole units.
-pub(crate) fn amount(name: &str, sum: u64) -> Quantity {
+/// Converts a sum of the resource `name` to a quantity. Sums of CPU are in millicores, all other sums in whole units.
+pub(crate) fn to_quantity(name: &str, sum: u64) -> Quantity {
     if name == "cpu" {
         Quantity::from_millis(sum)
     } else {
-        Quantity::whole(sum)
+        Quantity::from_units(sum)
     }
 }
 
-/// An amount as Kubernetes writes it.
-pub(crate) fn text(name: &str, amount: Quantity) -> String {
+/// Formats an amount of the resource `name` as Kubernetes does, for example `64Mi` or `200m`.
+pub(crate) fn format_amount(name: &str, amount: Quantity) -> String {
     let resource = name.rsplit('/').next().unwrap_or(name);
     let is_in_bytes = ["memory", "storage"]
         .iter()
         .any(|suffix| resource.ends_with(suffix));
     if (is_in_bytes || resource.contains("hugepages-")) && !name.starts_with("count/") {
-        amount.bytes()
+        amount.format_bytes()
     } else {
-        amount.decimal()
+        amount.format_decimal()
     }
 }
 
@@ -94,14 +96,14 @@ pub(crate) fn usage(
     object: Object<'_>,
     now: Timestamp,
 ) -> (Amounts, Option<Duration>) {
-    let one = Quantity::whole(1);
+    let one = Quantity::from_units(1);
     let mut used = Amounts::from([(format!("count/{prefix}"), one)]);
-    let mut changes_in = None;
+    let mut time_until_change = None;
     match object {
         Object::Pod(pod) => match remaining_quota_time(pod, now) {
             Some(Duration::ZERO) => {}
             remaining => {
-                changes_in = remaining;
+                time_until_change = remaining;
                 used.extend(pod_usage(pod));
             }
         },
@@ -112,7 +114,7 @@ pub(crate) fn usage(
         }
         Object::Other => {}
     }
-    (used, changes_in)
+    (used, time_until_change)
 }
 
 /// How much longer a pod counts against quotas; `None` means as long as the pod exists. A deleted pod counts only until
@@ -121,25 +123,25 @@ fn remaining_quota_time(pod: &Pod, now: Timestamp) -> Option<Duration> {
     if is_terminated(pod) {
         return Some(Duration::ZERO);
     }
-    let deleted = pod.metadata.deletion_timestamp.as_ref()?;
+    let deleted_at = pod.metadata.deletion_timestamp.as_ref()?;
     let grace = pod.metadata.deletion_grace_period_seconds?;
-    let left = deleted.0 + SignedDuration::from_secs(grace) - now;
-    Some(Duration::try_from(left).unwrap_or_default())
+    let remaining = deleted_at.0 + SignedDuration::from_secs(grace) - now;
+    Some(Duration::try_from(remaining).unwrap_or_default())
 }
 
 fn pod_usage(pod: &Pod) -> Amounts {
-    let mut used = Amounts::from([("pods".to_owned(), Quantity::whole(1))]);
+    let mut used = Amounts::from([("pods".to_owned(), Quantity::from_units(1))]);
     let Some(spec) = &pod.spec else { return used };
     // Validation has already rejected amounts that cannot be parsed.
-    for (name, sum) in totals(spec, Part::Requests).unwrap_or_default() {
-        let sum = amount(name, sum);
+    for (name, sum) in totals(spec, AmountKind::Requests).unwrap_or_default() {
+        let sum = to_quantity(name, sum);
         if !is_extended(name) || name.starts_with("hugepages-") {
             used.insert(name.to_owned(), sum);
         }
         used.insert(format!("requests.{name}"), sum);
     }
-    for (name, sum) in totals(spec, Part::Limits).unwrap_or_default() {
-        used.insert(format!("limits.{name}"), amount(name, sum));
+    for (name, sum) in totals(spec, AmountKind::Limits).unwrap_or_default() {
+        used.insert(format!("limits.{name}"), to_quantity(name, sum));
     }
     used
 }
@@ -158,9 +160,9 @@ fn service_usage(service: &Service) -> Amounts {
     };
     let [services, balancers, ports] = SERVICE_RESOURCES.map(str::to_owned);
     Amounts::from([
-        (services, Quantity::whole(1)),
-        (balancers, Quantity::whole(u64::from(is_load_balancer))),
-        (ports, Quantity::whole(node_ports as u64)),
+        (services, Quantity::from_units(1)),
+        (balancers, Quantity::from_units(u64::from(is_load_balancer))),
+        (ports, Quantity::from_units(node_ports as u64)),
     ])
 }
 
@@ -173,7 +175,7 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     let mut used = Amounts::new();
     for (name, amount) in CLAIM_RESOURCES
         .into_iter()
-        .zip([Some(Quantity::whole(1)), storage])
+        .zip([Some(Quantity::from_units(1)), storage])
     {
         let Some(amount) = amount else { continue };
         used.insert(name.to_owned(), amount);
@@ -182,7 +184,7 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     used
 }
 
-/// Whether objects of the kind `prefix` can add to the usage of the quota resource `name`.
+/// Whether objects with the store prefix `prefix` can add to the usage of the quota resource `name`.
 pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
     if name.strip_prefix("count/") == Some(prefix) {
         return true;
@@ -195,9 +197,12 @@ pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
         "persistentvolumeclaims" => is_claim_resource,
         "services" => SERVICE_RESOURCES.contains(&name),
         "pods" => {
-            let starts = ["requests.", "limits.", "hugepages-"];
+            let pod_name_prefixes = ["requests.", "limits.", "hugepages-"];
             POD_RESOURCES.contains(&name)
-                || !is_claim_resource && starts.iter().any(|start| name.starts_with(start))
+                || !is_claim_resource
+                    && pod_name_prefixes
+                        .iter()
+                        .any(|name_prefix| name.starts_with(name_prefix))
         }
         _ => name == prefix && COUNTED_BY_PLURAL.contains(&prefix),
     }
@@ -206,13 +211,14 @@ pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
 /// The store prefixes of the kinds that the quota controller can count. Quotas support only these kinds, because the
 /// controller must subtract the usage of deleted objects.
 static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    // The controller needs a table of the kind in the cache. Events are not cached, and untyped kinds share a table.
     let is_cached =
         |kind: &&Kind| kind.kind != "Event" && cache::untyped_kinds(kind.kind).next().is_none();
-    let counted = kinds()
+    let countable_kinds = kinds()
         .iter()
         .filter(|kind| kind.namespaced)
         .filter(is_cached);
-    counted.map(Kind::prefix).collect()
+    countable_kinds.map(Kind::qualified_plural).collect()
 });
 
 /// Whether the quota controller can compute the usage of the quota resource `name`. This function should be fast: each
@@ -258,15 +264,15 @@ fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> b
     };
     let spec = pod.spec.as_ref();
     let has_deadline = spec.is_some_and(|spec| spec.active_deadline_seconds.is_some());
-    let class = pod
+    let qos_class = pod
         .status
         .as_ref()
         .and_then(|status| status.qos_class.as_deref());
     match scope.scope_name.as_str() {
         "Terminating" => has_deadline,
         "NotTerminating" => !has_deadline,
-        "BestEffort" => class == Some("BestEffort"),
-        "NotBestEffort" => class != Some("BestEffort"),
+        "BestEffort" => qos_class == Some("BestEffort"),
+        "NotBestEffort" => qos_class != Some("BestEffort"),
         "PriorityClass" => scope_matches_value(
             scope,
             spec.and_then(|spec| spec.priority_class_name.as_deref()),
@@ -284,7 +290,7 @@ fn scope_matches_value(scope: &ScopedResourceSelectorRequirement, value: Option<
         "In" => is_listed,
         "NotIn" => !is_listed,
         "Exists" => value.is_some(),
-        _ => value.is_none(),
+        _ => value.is_none(), // `DoesNotExist`
     }
 }
 
@@ -327,7 +333,7 @@ fn has_cross_namespace_affinity(pod: &Pod) -> bool {
 }
 
 /// The limits of a quota (`spec.hard`), without the resources whose usage cannot be computed.
-pub(crate) fn hard(quota: &ResourceQuota) -> Amounts {
+pub(crate) fn hard_limits(quota: &ResourceQuota) -> Amounts {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let hard = hard
         .into_iter()
@@ -352,18 +358,20 @@ pub(crate) fn missing_resources_error(hard: &Amounts, pod: &Pod) -> Option<Strin
         if !hard.contains_key(*name) {
             continue;
         }
-        let unset = containers.iter().filter(|c| !sets_resource(c, name));
-        let unset: BTreeSet<&str> = unset.map(|container| container.name.as_str()).collect();
-        if !unset.is_empty() {
-            let unset: Vec<_> = unset.into_iter().collect();
-            missing.push(format!("{name} for: {}", unset.join(",")));
+        let containers_without = containers.iter().filter(|c| !sets_resource(c, name));
+        let containers_without: BTreeSet<&str> = containers_without
+            .map(|container| container.name.as_str())
+            .collect();
+        if !containers_without.is_empty() {
+            let containers_without: Vec<_> = containers_without.into_iter().collect();
+            missing.push(format!("{name} for: {}", containers_without.join(",")));
         }
     }
     (!missing.is_empty()).then(|| format!("must specify {}", missing.join("; ")))
 }
 
-/// Whether a container sets the resource that counts for this quota name, such as `limits.cpu`, `requests.cpu` or
-/// `cpu`.
+/// Whether a container sets the limit or request that `name` refers to. `name` is a resource name in a quota, such as
+/// `limits.cpu`, `requests.cpu` or `cpu` (which means the request).
 fn sets_resource(container: &Container, name: &str) -> bool {
     let Some(resources) = &container.resources else {
         return false;
@@ -386,33 +394,34 @@ pub(crate) fn exceeded_error(
 ) -> Option<String> {
     let used_of = |name: &str| used.get(name).copied().unwrap_or_default();
     let exceeds = |name: &&String| used_of(name).plus(requested[*name]) > hard[*name];
-    let exceeded: Vec<&String> = requested.keys().filter(exceeds).collect();
-    if exceeded.is_empty() {
+    let exceeded_names: Vec<&String> = requested.keys().filter(exceeds).collect();
+    if exceeded_names.is_empty() {
         return None;
     }
-    let list = |amount_of: &dyn Fn(&str) -> Quantity| {
-        let listed = exceeded.iter();
-        let listed = listed.map(|name| format!("{name}={}", text(name, amount_of(name))));
-        listed.collect::<Vec<_>>().join(",")
+    let format_list = |amount_of: &dyn Fn(&str) -> Quantity| {
+        let entries = exceeded_names.iter();
+        let entries =
+            entries.map(|name| format!("{name}={}", format_amount(name, amount_of(name))));
+        entries.collect::<Vec<_>>().join(",")
     };
     Some(format!(
         "exceeded quota: {quota}, requested: {}, used: {}, limited: {}",
-        list(&|name| requested[name]),
-        list(&used_of),
-        list(&|name| hard[name]),
+        format_list(&|name| requested[name]),
+        format_list(&used_of),
+        format_list(&|name| hard[name]),
     ))
 }
 
 /// The owned form of [`Object`]. Only pods, Services and claims are decoded.
 #[derive(Debug)]
-pub(crate) enum Decoded {
+pub(crate) enum OwnedObject {
     Pod(Box<Pod>),
     Service(Box<Service>),
     Claim(Box<PersistentVolumeClaim>),
     Other,
 }
 
-impl Decoded {
+impl OwnedObject {
     /// Decodes an object of the kind with this store prefix.
     pub(crate) fn new(prefix: &str, json: &[u8]) -> Result<Self, serde_json::Error> {
         Ok(match prefix {

@@ -1,5 +1,5 @@
-//! [`Form`]: the type information that server-side apply needs, for built-in kinds and custom resources. The form of a
-//! value says whether managers own the value as a whole (it is atomic), or own its fields or items separately.
+//! [`ValueType`]: the type information that server-side apply needs, for built-in kinds and custom resources. The type
+//! of a value says whether managers own the value as a whole (it is atomic), or own its fields or items separately.
 
 use serde_json::{Map, Value, json};
 
@@ -10,7 +10,7 @@ use crate::resource::schema::{self, Leaf, Ownership, Presence, Shape, Type};
 
 /// The type of a value, as far as server-side apply needs it.
 #[derive(Clone, Copy, Debug)]
-pub enum Form<'a> {
+pub enum ValueType<'a> {
     /// An object with these fields.
     Object(&'static Type),
     /// Any other value of a built-in kind: a scalar, a list, a map or an atomic object.
@@ -23,24 +23,24 @@ pub enum Form<'a> {
 
 /// How the items of a list are identified.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum List<'a> {
+pub(super) enum ListType<'a> {
     /// Items are not identified; the list is owned as a whole.
     Atomic,
     /// Each item is identified by its value.
     Set,
     /// Each item is identified by these key fields.
-    Map(Keys<'a>),
+    Map(KeyNames<'a>),
 }
 
 /// The names of the key fields of a list: joined by commas for built-in kinds, or as a slice for custom resources.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Keys<'a> {
+pub(super) enum KeyNames<'a> {
     Joined(&'static str),
-    Names(&'a [String]),
+    Slice(&'a [String]),
 }
 
-impl<'a> Form<'a> {
-    /// The form of a kind's objects.
+impl<'a> ValueType<'a> {
+    /// The type of a kind's objects.
     pub fn of(kind: &Row<'a>) -> Self {
         match kind.rules.custom {
             Some(resource) => Self::Custom(resource.schema()),
@@ -48,14 +48,14 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// The form of a member of an object.
+    /// The type of a member of an object.
     pub(super) fn member(self, name: &str) -> Self {
         match self {
-            Self::Object(ty) => ty
-                .field(name)
-                .map_or(Self::Any, |field| Self::field(field.shape, field.ownership)),
+            Self::Object(object_type) => object_type.field(name).map_or(Self::Any, |field| {
+                Self::of_field(field.shape, field.ownership)
+            }),
             Self::Value(shape @ (Shape::Map(_) | Shape::MapOfLists(_)), _) => {
-                Self::field(shape.element(), Ownership::Default)
+                Self::of_field(shape.element(), Ownership::Default)
             }
             Self::Custom(schema) => match schema.member(name) {
                 Some(member) => Self::Custom(member),
@@ -66,26 +66,29 @@ impl<'a> Form<'a> {
         }
     }
 
-    fn field(shape: Shape, ownership: Ownership) -> Self {
+    /// The type of a field of a built-in kind.
+    fn of_field(shape: Shape, ownership: Ownership) -> Self {
         match (shape, shape.object()) {
-            (Shape::One(_), Some(ty)) if ownership != Ownership::Atomic && !ty.atomic => {
-                Self::Object(ty)
+            (Shape::One(_), Some(object_type))
+                if ownership != Ownership::Atomic && !object_type.atomic =>
+            {
+                Self::Object(object_type)
             }
             (Shape::One(_), Some(_)) => Self::Value(shape, Ownership::Atomic),
             _ => Self::Value(shape, ownership),
         }
     }
 
-    /// The form of a list's items.
+    /// The type of a list's items.
     pub(super) fn item(self) -> Self {
         match self {
-            Self::Value(shape, _) => Self::field(shape.element(), Ownership::Default),
+            Self::Value(shape, _) => Self::of_field(shape.element(), Ownership::Default),
             Self::Custom(schema) => schema.items.as_deref().map_or(Self::Any, Self::Custom),
             Self::Object(_) | Self::Any => Self::Any,
         }
     }
 
-    /// The form of the member or item that `step` selects. A step is one key in `FieldsV1`, such as `f:spec`.
+    /// The type of the member or item that `step` selects. A step is one key in `FieldsV1`, such as `f:spec`.
     pub(super) fn at_step(self, step: &str) -> Self {
         step.strip_prefix("f:")
             .map_or_else(|| self.item(), |name| self.member(name))
@@ -94,19 +97,20 @@ impl<'a> Form<'a> {
     /// Whether the type declares a field with this name. The keys of a map are not declared.
     pub(super) fn declares(self, name: &str) -> bool {
         match self {
-            Self::Object(ty) => ty.field(name).is_some(),
+            Self::Object(object_type) => object_type.field(name).is_some(),
             Self::Custom(schema) => schema.property(name).is_some() || name == "metadata",
             Self::Value(..) | Self::Any => false,
         }
     }
 
     /// Adds the fields that Kubernetes' Go types always have: `{}` for an object that is not a pointer, and null for a
-    /// required list or map. With these fields present before and after a write, no manager becomes their owner.
+    /// required list or map. These fields are then present both before and after a write, so they do not count as
+    /// changed, and no manager becomes their owner.
     pub(super) fn add_zero_values(self, value: &mut Value) {
         match value {
             Value::Object(members) => {
-                if let Self::Object(ty) = self {
-                    for field in ty.fields() {
+                if let Self::Object(object_type) = self {
+                    for field in object_type.fields() {
                         let is_object = matches!(field.shape, Shape::One(Leaf::Object(_)));
                         let zero_value = match field.presence {
                             Presence::Pointer => continue,
@@ -140,26 +144,26 @@ impl<'a> Form<'a> {
     }
 
     /// How the items of a list are identified.
-    pub(super) fn list(self) -> List<'a> {
+    pub(super) fn list(self) -> ListType<'a> {
         match self {
-            Self::Value(_, Ownership::Set) => List::Set,
-            Self::Value(_, Ownership::Map(keys)) => List::Map(Keys::Joined(keys)),
+            Self::Value(_, Ownership::Set) => ListType::Set,
+            Self::Value(_, Ownership::Map(keys)) => ListType::Map(KeyNames::Joined(keys)),
             Self::Custom(schema) => match &schema.ownership {
-                structure::Ownership::Set => List::Set,
-                structure::Ownership::Map(keys) => List::Map(Keys::Names(keys)),
-                _ => List::Atomic,
+                structure::Ownership::Set => ListType::Set,
+                structure::Ownership::Map(keys) => ListType::Map(KeyNames::Slice(keys)),
+                _ => ListType::Atomic,
             },
-            _ => List::Atomic,
+            _ => ListType::Atomic,
         }
     }
 
     /// The `FieldsV1` step that selects a list item, such as `k:{"name":"web"}`; `None` if the list is atomic.
-    pub(super) fn step(self, item: &Value) -> Option<String> {
+    pub(super) fn item_step(self, item: &Value) -> Option<String> {
         match self.list() {
-            List::Atomic => None,
-            List::Set => Some(format!("v:{}", without_zero_fraction(item))),
-            List::Map(keys) => {
-                let key = |name: &str| {
+            ListType::Atomic => None,
+            ListType::Set => Some(format!("v:{}", without_zero_fraction(item))),
+            ListType::Map(keys) => {
+                let key_field = |name: &str| {
                     let value = item
                         .get(name)
                         .map(without_zero_fraction)
@@ -167,8 +171,10 @@ impl<'a> Form<'a> {
                     Some((name.to_owned(), value?))
                 };
                 let keys: Map<String, Value> = match keys {
-                    Keys::Joined(names) => names.split(',').filter_map(key).collect(),
-                    Keys::Names(names) => names.iter().filter_map(|name| key(name)).collect(),
+                    KeyNames::Joined(names) => names.split(',').filter_map(key_field).collect(),
+                    KeyNames::Slice(names) => {
+                        names.iter().filter_map(|name| key_field(name)).collect()
+                    }
                 };
                 Some(format!("k:{}", Value::Object(keys)))
             }

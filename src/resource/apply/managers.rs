@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::Form;
+use super::ValueType;
 use super::compare::{Comparison, compare};
 use super::merge::{fields_of, merge, prune};
-use super::set::Set;
+use super::set::FieldSet;
 use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use crate::resource::request::time;
 
@@ -18,8 +18,8 @@ const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 /// The maximum number of `managedFields` entries that are read. A limit is needed because any client that may write the
 /// object can also write these entries.
 const ENTRIES_MAX: usize = 100;
-/// The maximum number of conflicts that one apply reports. Each conflict has its own copy of the owner's name and of the
-/// field's path. An error message has room for fewer conflicts than this.
+/// The maximum number of conflicts that one apply reports. Each conflict has its own copy of the owner's name and of
+/// the field's path. Nothing is lost by this limit, because an error message has no room for so many conflicts.
 const CONFLICTS_LISTED_MAX: usize = 1_000;
 
 /// The manager that makes a write, and the time of the write.
@@ -35,16 +35,22 @@ pub struct Writer<'a> {
     pub now: Timestamp,
 }
 
+/// How a manager wrote its fields. In `managedFields`, `Apply` entries come before `Update` entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Operation {
+    Apply,
+    Update,
+}
+
 /// One entry of `managedFields`: a manager and the fields that it owns.
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
     manager: String,
-    /// Whether the operation was `Apply`, and not `Update`.
-    is_apply: bool,
+    operation: Operation,
     api_version: String,
     subresource: String,
     time: String,
-    fields: Set,
+    fields: FieldSet,
 }
 
 /// The owners of an object's fields (`metadata.managedFields`).
@@ -69,11 +75,14 @@ impl Managers {
             let is_valid = !text("operation").is_empty() && entry["fieldsV1"].is_object();
             is_valid.then(|| Entry {
                 manager: text("manager"),
-                is_apply: entry["operation"] == "Apply",
+                operation: match entry["operation"].as_str() {
+                    Some("Apply") => Operation::Apply,
+                    _ => Operation::Update,
+                },
                 api_version: text("apiVersion"),
                 subresource: text("subresource"),
                 time: text("time"),
-                fields: Set::read(&entry["fieldsV1"]),
+                fields: FieldSet::read(&entry["fieldsV1"]),
             })
         };
         Self(entries.filter_map(entry).collect())
@@ -87,30 +96,31 @@ impl Managers {
     /// Creates the initial managers of an object just before its first apply. The manager `before-first-apply` gets
     /// all fields of the object that are not in `except`.
     ///
-    /// If the status is a subresource, `created` is the object with its initial status. Status fields that still have
-    /// their initial value get no owner.
+    /// If the status is a subresource, `initial_object` is the object with its initial status. Status fields that still
+    /// have their initial value get no owner.
     pub fn before_first_apply(
         object: &Value,
-        created: Option<&Value>,
-        except: &Set,
-        form: Form<'_>,
+        initial_object: Option<&Value>,
+        except: &FieldSet,
+        value_type: ValueType<'_>,
         api_version: &str,
     ) -> Self {
         let time = object["metadata"]["creationTimestamp"].as_str();
-        let entry = |subresource: &str, fields: &Set| Entry {
+        let entry = |subresource: &str, fields: &FieldSet| Entry {
             manager: super::BEFORE_FIRST_APPLY.to_owned(),
-            is_apply: false,
+            operation: Operation::Update,
             api_version: api_version.to_owned(),
             subresource: subresource.to_owned(),
             time: time.unwrap_or_default().to_owned(),
             fields: fields.without(except),
         };
-        let mut fields =
-            without_server_fields(compare_with_zero_values(&Value::Null, object, form).written);
+        let mut fields = without_server_fields(
+            compare_with_zero_values(&Value::Null, object, value_type).written,
+        );
         let mut entries = Vec::new();
-        if let Some(created) = created {
+        if let Some(initial_object) = initial_object {
             fields.children.remove("f:status");
-            let mut status = compare_with_zero_values(created, object, form).written;
+            let mut status = compare_with_zero_values(initial_object, object, value_type).written;
             status.children.retain(|step, _| step == "f:status");
             entries.push(entry("status", &status));
         }
@@ -123,7 +133,7 @@ impl Managers {
         let entry = |entry: &Entry| {
             let mut json = json!({
                 "manager": entry.manager,
-                "operation": if entry.is_apply { "Apply" } else { "Update" },
+                "operation": if entry.is_apply() { "Apply" } else { "Update" },
                 "apiVersion": entry.api_version,
                 "time": entry.time,
                 "fieldsType": "FieldsV1",
@@ -146,43 +156,43 @@ impl Managers {
         &mut self,
         object: &Value,
         config: &Value,
-        form: Form<'_>,
+        value_type: ValueType<'_>,
         writer: Writer<'_>,
         force: bool,
     ) -> Result<Value, Vec<Conflict>> {
-        self.adapt_to_schema(form);
-        let before = with_zero_values(object, form);
-        let config_fields = fields_of(config, form);
-        let mut previously_applied = Set::default();
-        let mut owned = config_fields.clone();
+        self.adapt_to_schema(value_type);
+        let before = with_zero_values(object, value_type);
+        let config_fields = fields_of(config, value_type);
+        let mut previously_applied = FieldSet::default();
+        let mut still_owned = config_fields.clone();
         for entry in &self.0 {
-            if entry.belongs_to(writer, true) {
+            if entry.belongs_to(writer, Operation::Apply) {
                 previously_applied = entry.fields.clone();
             } else {
-                owned.add(&entry.fields);
+                still_owned.add(&entry.fields);
             }
         }
         // Zero values are added only to the copies that are compared. If zero values were stored, the template of a
         // Deployment would seem to have changed.
-        let mut merged = merge(object, config, form);
+        let mut merged = merge(object, config, value_type);
         if !previously_applied.is_empty() {
-            merged = prune(&merged, &previously_applied, &owned, form);
+            merged = prune(&merged, &previously_applied, &still_owned, value_type);
         }
-        let after = with_zero_values(&merged, form);
-        let changes = compare(&before, &after, form);
+        let after = with_zero_values(&merged, value_type);
+        let changes = compare(&before, &after, value_type);
         let conflicts = self.conflicts(&changes.written, writer);
         if !force && !conflicts.is_empty() {
             return Err(conflicts);
         }
         for other in &mut self.0 {
-            if !other.belongs_to(writer, true) {
+            if !other.belongs_to(writer, Operation::Apply) {
                 other.fields = other.fields.without(&changes.written);
                 other.fields = other.fields.without(&changes.removed);
             }
         }
         self.set_owned_fields(
             writer,
-            true,
+            Operation::Apply,
             without_server_fields(config_fields),
             after != before,
         );
@@ -190,12 +200,12 @@ impl Managers {
     }
 
     /// The fields in `written` that belong to other managers, at most [`CONFLICTS_LISTED_MAX`].
-    fn conflicts(&self, written: &Set, writer: Writer<'_>) -> Vec<Conflict> {
+    fn conflicts(&self, written: &FieldSet, writer: Writer<'_>) -> Vec<Conflict> {
         let mut conflicts = Vec::new();
         for other in self
             .0
             .iter()
-            .filter(|entry| !entry.belongs_to(writer, true))
+            .filter(|entry| !entry.belongs_to(writer, Operation::Apply))
         {
             let owner = without_middle(other.description(), CAUSE_BYTES_MAX);
             let overwritten = other.fields.intersection(written);
@@ -208,13 +218,19 @@ impl Managers {
     }
 
     /// Records a write that is not an apply: the writer becomes the owner of the fields that it changed.
-    pub fn update(&mut self, before: &Value, object: &Value, form: Form<'_>, writer: Writer<'_>) {
-        self.adapt_to_schema(form);
-        let changes = compare_with_zero_values(before, object, form);
+    pub fn update(
+        &mut self,
+        before: &Value,
+        object: &Value,
+        value_type: ValueType<'_>,
+        writer: Writer<'_>,
+    ) {
+        self.adapt_to_schema(value_type);
+        let changes = compare_with_zero_values(before, object, value_type);
         let written = without_server_fields(changes.written);
         for entry in &mut self.0 {
             entry.fields = entry.fields.without(&changes.removed);
-            if !entry.belongs_to(writer, false) {
+            if !entry.belongs_to(writer, Operation::Update) {
                 entry.fields = entry.fields.without(&written);
             }
         }
@@ -222,19 +238,23 @@ impl Managers {
             *self = std::mem::take(self).normalized();
             return;
         }
-        let own_entry = self.0.iter().find(|entry| entry.belongs_to(writer, false));
+        let own_entry = self
+            .0
+            .iter()
+            .find(|entry| entry.belongs_to(writer, Operation::Update));
         let mut fields = own_entry
             .map(|entry| entry.fields.clone())
             .unwrap_or_default();
         fields.add(&written);
-        self.set_owned_fields(writer, false, fields, true);
+        let has_changed = true;
+        self.set_owned_fields(writer, Operation::Update, fields, has_changed);
     }
 
     /// Adapts the field sets to the schema of a custom resource, which may have changed since the last write.
-    fn adapt_to_schema(&mut self, form: Form<'_>) {
-        if matches!(form, Form::Custom(_)) && !form.is_atomic() {
+    fn adapt_to_schema(&mut self, value_type: ValueType<'_>) {
+        if matches!(value_type, ValueType::Custom(_)) && !value_type.is_atomic() {
             for entry in &mut self.0 {
-                entry.fields.adapt_to_schema(form);
+                entry.fields.adapt_to_schema(value_type);
             }
         }
     }
@@ -243,22 +263,22 @@ impl Managers {
     fn set_owned_fields(
         &mut self,
         writer: Writer<'_>,
-        is_apply: bool,
-        fields: Set,
+        operation: Operation,
+        fields: FieldSet,
         has_changed: bool,
     ) {
-        let existing = self
+        let old_entry = self
             .0
             .iter()
-            .position(|entry| entry.belongs_to(writer, is_apply));
-        let existing = existing.map(|at| self.0.remove(at));
-        let time = match existing {
-            Some(existing) if !has_changed => existing.time,
+            .position(|entry| entry.belongs_to(writer, operation));
+        let old_entry = old_entry.map(|index| self.0.remove(index));
+        let time = match old_entry {
+            Some(old_entry) if !has_changed => old_entry.time,
             _ => time::text(writer.now),
         };
         self.0.push(Entry {
             manager: writer.manager.to_owned(),
-            is_apply,
+            operation,
             api_version: writer.api_version.to_owned(),
             subresource: writer.subresource.to_owned(),
             time,
@@ -273,19 +293,19 @@ impl Managers {
         self.0.retain(|entry| !entry.fields.is_empty());
         let order = |entry: &Entry| {
             (
-                !entry.is_apply,
+                entry.operation,
                 entry.time.clone(),
                 entry.manager.clone(),
                 entry.subresource.clone(),
             )
         };
         self.0.sort_by_key(order);
-        while self.0.iter().filter(|entry| !entry.is_apply).count() > UPDATERS_MAX {
-            let Some(first) = self.0.iter().position(|entry| !entry.is_apply) else {
+        while self.0.iter().filter(|entry| !entry.is_apply()).count() > UPDATERS_MAX {
+            let Some(oldest_index) = self.0.iter().position(|entry| !entry.is_apply()) else {
                 break;
             };
-            let oldest = self.0.remove(first);
-            let next = &mut self.0[first];
+            let oldest = self.0.remove(oldest_index);
+            let next = &mut self.0[oldest_index];
             next.fields.add(&oldest.fields);
             ANCIENT_CHANGES_MANAGER.clone_into(&mut next.manager);
         }
@@ -294,13 +314,19 @@ impl Managers {
 }
 
 impl Entry {
-    fn belongs_to(&self, writer: Writer<'_>, is_apply: bool) -> bool {
-        self.manager == writer.manager
-            && self.is_apply == is_apply
-            && self.subresource == writer.subresource
-            && (is_apply || self.api_version == writer.api_version)
+    fn is_apply(&self) -> bool {
+        self.operation == Operation::Apply
     }
 
+    /// Whether this is the writer's entry for `operation`. An updater has a separate entry for each API version.
+    fn belongs_to(&self, writer: Writer<'_>, operation: Operation) -> bool {
+        self.manager == writer.manager
+            && self.operation == operation
+            && self.subresource == writer.subresource
+            && (self.is_apply() || self.api_version == writer.api_version)
+    }
+
+    /// Describes the manager for [`Conflict::owner`].
     fn description(&self) -> String {
         let (manager, version) = (&self.manager, &self.api_version);
         let subresource = if self.subresource.is_empty() {
@@ -308,35 +334,39 @@ impl Entry {
         } else {
             format!(" with subresource {:?}", self.subresource)
         };
-        if self.is_apply {
+        if self.is_apply() {
             return format!("{manager:?}{subresource}");
         }
         format!("{manager:?}{subresource} using {version}")
     }
 }
 
-/// The fields that an update has changed.
-fn compare_with_zero_values(before: &Value, after: &Value, form: Form<'_>) -> Comparison {
+/// Compares two versions of an object, after adding the zero values to both.
+fn compare_with_zero_values(
+    before: &Value,
+    after: &Value,
+    value_type: ValueType<'_>,
+) -> Comparison {
     compare(
-        &with_zero_values(before, form),
-        &with_zero_values(after, form),
-        form,
+        &with_zero_values(before, value_type),
+        &with_zero_values(after, value_type),
+        value_type,
     )
 }
 
 /// Copies an object and adds the fields that its type always has. A null `object` means that it does not exist yet.
-fn with_zero_values(object: &Value, form: Form<'_>) -> Value {
+fn with_zero_values(object: &Value, value_type: ValueType<'_>) -> Value {
     let mut object = if object.is_null() {
         Map::new().into()
     } else {
         object.clone()
     };
-    form.add_zero_values(&mut object);
+    value_type.add_zero_values(&mut object);
     object
 }
 
 /// Removes the fields that no manager owns: the type, the name, and the fields that only the server writes.
-fn without_server_fields(mut fields: Set) -> Set {
+fn without_server_fields(mut fields: FieldSet) -> FieldSet {
     const SERVER_FIELDS: [&str; 10] = [
         "f:creationTimestamp",
         "f:deletionGracePeriodSeconds",
@@ -365,11 +395,11 @@ fn without_server_fields(mut fields: Set) -> Set {
 }
 
 /// The fields of the configuration that a client-side `kubectl apply` stored in an annotation.
-pub fn last_applied(object: &Value, form: Form<'_>) -> Set {
+pub fn last_applied_fields(object: &Value, value_type: ValueType<'_>) -> FieldSet {
     const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
     let text = object["metadata"]["annotations"][LAST_APPLIED_ANNOTATION].as_str();
     let config: Option<Map<String, Value>> = text.and_then(|text| serde_json::from_str(text).ok());
-    config.map_or_else(Set::default, |config| {
-        without_server_fields(fields_of(&config.into(), form))
+    config.map_or_else(FieldSet::default, |config| {
+        without_server_fields(fields_of(&config.into(), value_type))
     })
 }

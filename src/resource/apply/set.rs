@@ -1,11 +1,11 @@
-//! [`Set`]: a set of an object's fields, stored as a tree. Its JSON form is Kubernetes' `FieldsV1`.
+//! [`FieldSet`]: a set of an object's fields, stored as a tree. Its JSON form is Kubernetes' `FieldsV1`.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::Form;
-use super::form::List;
+use super::ValueType;
+use super::form::ListType;
 use crate::resource::limits::{CAUSE_BYTES_MAX, KEY_BYTES_MAX, without_middle};
 
 /// A node in a tree of fields.
@@ -13,19 +13,19 @@ use crate::resource::limits::{CAUSE_BYTES_MAX, KEY_BYTES_MAX, without_middle};
 /// Each child is stored under a *step*, written as in `FieldsV1`: `f:<name>` selects a field, `k:<keys as JSON>` selects
 /// an object in a list, and `v:<JSON>` selects a value in a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Set {
+pub struct FieldSet {
     /// Whether the field at this node is in the set, regardless of its children.
     pub(super) includes_self: bool,
-    pub(super) children: BTreeMap<String, Set>,
+    pub(super) children: BTreeMap<String, FieldSet>,
 }
 
-impl Set {
+impl FieldSet {
     /// Whether the set has no fields.
     pub fn is_empty(&self) -> bool {
         !self.includes_self && self.children.is_empty()
     }
 
-    /// Parses `fieldsV1`. Invalid parts are ignored.
+    /// Parses `fieldsV1`, in which the key `.` stands for the field itself. Invalid parts are ignored.
     pub fn read(fields: &Value) -> Self {
         let members = fields.as_object();
         let children = members
@@ -41,8 +41,8 @@ impl Set {
         }
     }
 
-    /// Converts the set to `fieldsV1`. Steps longer than the limit for JSON keys are left out. Otherwise the server
-    /// would refuse the object when a client writes it back.
+    /// Converts the set to `fieldsV1`. Steps longer than the limit for JSON keys are left out. With such a step, the
+    /// server would refuse the object when a client writes it back.
     pub fn to_json(&self) -> Value {
         let children = self
             .children
@@ -71,48 +71,48 @@ impl Set {
         }
     }
 
-    /// The fields that are not in the other set.
+    /// The fields of this set that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
-        let mut rest = Self {
+        let mut difference = Self {
             includes_self: self.includes_self && !other.includes_self,
             children: BTreeMap::new(),
         };
         for (step, set) in &self.children {
             match other.children.get(step) {
-                Some(other) => rest.insert_child(step.clone(), set.without(other)),
-                None => rest.insert_child(step.clone(), set.clone()),
+                Some(other) => difference.insert_child(step.clone(), set.without(other)),
+                None => difference.insert_child(step.clone(), set.clone()),
             }
         }
-        rest
+        difference
     }
 
     /// The fields that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
-        let mut both = Self {
+        let mut intersection = Self {
             includes_self: self.includes_self && other.includes_self,
             children: BTreeMap::new(),
         };
         for (step, set) in &self.children {
             if let Some(other) = other.children.get(step) {
-                both.insert_child(step.clone(), set.intersection(other));
+                intersection.insert_child(step.clone(), set.intersection(other));
             }
         }
-        both
+        intersection
     }
 
     /// Returns a copy that also has the parents of each field, if the type declares those parents. For example, a set
     /// with `spec.replicas` also gets `spec`.
-    pub(super) fn with_declared_parents(&self, form: Form<'_>) -> Self {
+    pub(super) fn with_declared_parents(&self, value_type: ValueType<'_>) -> Self {
         let mut set = Self {
             includes_self: self.includes_self,
             children: BTreeMap::new(),
         };
         for (step, child) in &self.children {
             let name = step.strip_prefix("f:");
-            let mut child = child.with_declared_parents(form.at_step(step));
-            child.includes_self |= name.is_some_and(|name| form.declares(name));
+            let mut child = child.with_declared_parents(value_type.at_step(step));
+            child.includes_self |= name.is_some_and(|name| value_type.declares(name));
             set.children.insert(step.clone(), child);
         }
         set
@@ -120,14 +120,14 @@ impl Set {
 
     /// Handles maps and lists that have become atomic because a CustomResourceDefinition changed. A manager that owned
     /// a part of such a value now owns the whole value.
-    pub(super) fn adapt_to_schema(&mut self, form: Form<'_>) {
+    pub(super) fn adapt_to_schema(&mut self, value_type: ValueType<'_>) {
         let has_items = || self.children.keys().any(|step| !step.starts_with("f:"));
-        if form.is_atomic() || matches!(form.list(), List::Atomic) && has_items() {
+        if value_type.is_atomic() || matches!(value_type.list(), ListType::Atomic) && has_items() {
             self.includes_self = true;
             self.children.clear();
         }
         for (step, child) in &mut self.children {
-            child.adapt_to_schema(form.at_step(step));
+            child.adapt_to_schema(value_type.at_step(step));
         }
     }
 

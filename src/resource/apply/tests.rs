@@ -7,9 +7,13 @@ use super::merge::fields_of;
 use super::*;
 use crate::resource::kinds::registry::find;
 
-fn form() -> Form<'static> {
-    Form::of(find("apps", "v1", "deployments").unwrap())
+fn deployment_type() -> ValueType<'static> {
+    ValueType::of(find("apps", "v1", "deployments").unwrap())
 }
+
+/// The values for the parameter `force` of [`Managers::apply`].
+const FORCE: bool = true;
+const NO_FORCE: bool = false;
 
 fn writer(manager: &str) -> Writer<'_> {
     Writer {
@@ -24,7 +28,7 @@ fn deployment(spec: Value) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "uid": "u"}, "spec": spec})
 }
 
-fn containers(containers: Value) -> Value {
+fn with_containers(containers: Value) -> Value {
     deployment(json!({"template": {"spec": {"containers": containers}}}))
 }
 
@@ -32,7 +36,13 @@ fn containers(containers: Value) -> Value {
 fn apply_all(steps: &[(&str, Value)]) -> (Value, Managers) {
     let (mut object, mut managers) = (Value::Null, Managers::default());
     for (manager, config) in steps {
-        let result = managers.apply(&object, config, form(), writer(manager), false);
+        let result = managers.apply(
+            &object,
+            config,
+            deployment_type(),
+            writer(manager),
+            NO_FORCE,
+        );
         object = result.unwrap_or_else(|conflicts| panic!("{manager}: {conflicts:?}"));
     }
     (object, managers)
@@ -40,10 +50,10 @@ fn apply_all(steps: &[(&str, Value)]) -> (Value, Managers) {
 
 #[test]
 fn apply_adds_nothing_that_its_configuration_does_not_have() {
-    let before = containers(json!([{"name": "a", "image": "i"}]));
+    let before = with_containers(json!([{"name": "a", "image": "i"}]));
     let label = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "labels": {"a": "b"}}});
     let mut managers = Managers::default();
-    let after = managers.apply(&before, &label, form(), writer("m"), false);
+    let after = managers.apply(&before, &label, deployment_type(), writer("m"), NO_FORCE);
     // Any change of the template would make the Deployment replace all its pods.
     assert_eq!(after.unwrap()["spec"], before["spec"]);
 }
@@ -51,8 +61,9 @@ fn apply_adds_nothing_that_its_configuration_does_not_have() {
 #[test]
 fn fields_are_named_as_in_kubernetes() {
     let port = json!({"containerPort": 80});
-    let config =
-        containers(json!([{"name": "a", "image": "i", "command": ["x", "y"], "ports": [port]}]));
+    let config = with_containers(
+        json!([{"name": "a", "image": "i", "command": ["x", "y"], "ports": [port]}]),
+    );
     let (_, managers) = apply_all(&[("m", config)]);
     let fields = json!({"f:spec": {"f:template": {"f:spec": {"f:containers": {r#"k:{"name":"a"}"#: {
         ".": {}, "f:name": {}, "f:image": {}, "f:command": {},
@@ -66,11 +77,15 @@ fn fields_are_named_as_in_kubernetes() {
 
 #[test]
 fn omitted_field_is_removed_unless_others_own_it() {
-    let both = json!([{"name": "a", "image": "i", "workingDir": "/"}, {"name": "b", "image": "i"}]);
+    let two_containers =
+        json!([{"name": "a", "image": "i", "workingDir": "/"}, {"name": "b", "image": "i"}]);
     let (object, _) = apply_all(&[
-        ("one", containers(both)),
-        ("two", containers(json!([{"name": "a", "workingDir": "/"}]))),
-        ("one", containers(json!([{"name": "a", "image": "i"}]))),
+        ("one", with_containers(two_containers)),
+        (
+            "two",
+            with_containers(json!([{"name": "a", "workingDir": "/"}])),
+        ),
+        ("one", with_containers(json!([{"name": "a", "image": "i"}]))),
     ]);
     let expected = json!([{"name": "a", "image": "i", "workingDir": "/"}]);
     assert_eq!(object["spec"]["template"]["spec"]["containers"], expected);
@@ -80,15 +95,27 @@ fn omitted_field_is_removed_unless_others_own_it() {
 fn fields_of_other_managers_conflict_until_forced() {
     let replicas = |count: i32| deployment(json!({ "replicas": count }));
     let (object, mut managers) = apply_all(&[("one", replicas(1)), ("two", replicas(1))]);
-    let mut refused = managers.clone();
-    let conflicts = refused.apply(&object, &replicas(2), form(), writer("two"), false);
+    let mut managers_copy = managers.clone();
+    let conflicts = managers_copy.apply(
+        &object,
+        &replicas(2),
+        deployment_type(),
+        writer("two"),
+        NO_FORCE,
+    );
     let conflict = Conflict {
         owner: r#""one""#.into(),
         field: ".spec.replicas".into(),
     };
     assert_eq!(conflicts, Err(vec![conflict]));
     let object = managers
-        .apply(&object, &replicas(2), form(), writer("two"), true)
+        .apply(
+            &object,
+            &replicas(2),
+            deployment_type(),
+            writer("two"),
+            FORCE,
+        )
         .unwrap();
     assert_eq!(object["spec"]["replicas"], 2);
     assert_eq!(
@@ -104,20 +131,23 @@ fn an_update_owns_the_fields_it_changes_and_a_removed_field_has_no_owner() {
     let (object, mut managers) = apply_all(&[("one", config.clone())]);
     let mut scaled = object.clone();
     scaled["spec"] = json!({"replicas": 3});
-    managers.update(&object, &scaled, form(), writer("hpa"));
-    let list = managers.to_json();
+    managers.update(&object, &scaled, deployment_type(), writer("hpa"));
+    let entries = managers.to_json();
     assert_eq!(
-        (&list[0]["manager"], &list[0]["operation"]),
+        (&entries[0]["manager"], &entries[0]["operation"]),
         (&json!("hpa"), &json!("Update"))
     );
-    assert_eq!(list[0]["fieldsV1"], json!({"f:spec": {"f:replicas": {}}}));
-    assert_eq!(list.as_array().unwrap().len(), 1);
+    assert_eq!(
+        entries[0]["fieldsV1"],
+        json!({"f:spec": {"f:replicas": {}}})
+    );
+    assert_eq!(entries.as_array().unwrap().len(), 1);
     let conflicts = managers
-        .apply(&scaled, &config, form(), writer("one"), false)
+        .apply(&scaled, &config, deployment_type(), writer("one"), NO_FORCE)
         .unwrap_err();
     assert_eq!(conflicts[0].owner, r#""hpa" using apps/v1"#);
     let before = managers.clone();
-    managers.update(&scaled, &scaled, form(), writer("other"));
+    managers.update(&scaled, &scaled, deployment_type(), writer("other"));
     assert_eq!(
         managers, before,
         "an update without changes should add no manager"
@@ -127,9 +157,18 @@ fn an_update_owns_the_fields_it_changes_and_a_removed_field_has_no_owner() {
 #[test]
 fn a_merged_list_has_the_order_of_the_configuration_and_keeps_items_of_other_managers() {
     let (object, _) = apply_all(&[
-        ("one", containers(json!([{"name": "a"}, {"name": "b"}]))),
-        ("two", containers(json!([{"name": "c"}, {"name": "b"}]))),
-        ("one", containers(json!([{"name": "b"}, {"name": "a"}]))),
+        (
+            "one",
+            with_containers(json!([{"name": "a"}, {"name": "b"}])),
+        ),
+        (
+            "two",
+            with_containers(json!([{"name": "c"}, {"name": "b"}])),
+        ),
+        (
+            "one",
+            with_containers(json!([{"name": "b"}, {"name": "a"}])),
+        ),
     ]);
     let containers = object["spec"]["template"]["spec"]["containers"]
         .as_array()
@@ -144,22 +183,28 @@ fn a_merged_list_has_the_order_of_the_configuration_and_keeps_items_of_other_man
 #[test]
 fn the_oldest_updaters_are_merged_above_the_limit() {
     let (mut object, mut managers) = apply_all(&[("one", deployment(json!({"replicas": 0})))]);
-    for at in 0..30 {
+    for number in 0..30 {
         let mut next = object.clone();
-        next["metadata"]["labels"][format!("l{at}")] = json!("x");
-        managers.update(&object, &next, form(), writer(&format!("m{at}")));
+        next["metadata"]["labels"][format!("l{number}")] = json!("x");
+        managers.update(
+            &object,
+            &next,
+            deployment_type(),
+            writer(&format!("m{number}")),
+        );
         object = next;
     }
-    let list = managers.to_json();
-    assert_eq!(list.as_array().unwrap().len(), 11);
-    assert!(list.to_string().contains("ancient-changes"));
+    let entries = managers.to_json();
+    // One manager that applied, and the maximum of ten updaters.
+    assert_eq!(entries.as_array().unwrap().len(), 11);
+    assert!(entries.to_string().contains("ancient-changes"));
 }
 
-/// A regression test: `tests/oracle` found that Kagero differed from Kubernetes in these cases.
+/// A regression test: `tests/oracle` found that Kagero differed from Kubernetes for an empty string and an empty list.
 #[test]
 fn a_manager_owns_only_the_fields_that_it_wrote() {
     let config =
-        containers(json!([{"name": "a", "env": [{"name": "e", "value": ""}], "command": []}]));
+        with_containers(json!([{"name": "a", "env": [{"name": "e", "value": ""}], "command": []}]));
     let (_, managers) = apply_all(&[("m", config)]);
     let container = json!({".": {}, "f:name": {}, "f:command": {}, "f:env": {
         r#"k:{"name":"e"}"#: {".": {}, "f:name": {}, "f:value": {}}}});
@@ -183,12 +228,17 @@ fn an_update_owns_the_maps_that_it_adds() {
     let (object, mut managers) = apply_all(&[("one", deployment(json!({"replicas": 1})))]);
     let mut labelled = object.clone();
     labelled["metadata"]["labels"] = json!({"a": "x"});
-    managers.update(&object, &labelled, form(), writer("two"));
+    managers.update(&object, &labelled, deployment_type(), writer("two"));
     let added = json!({"f:metadata": {"f:labels": {".": {}, "f:a": {}}}});
     assert_eq!(managers.to_json()[1]["fieldsV1"], added);
-    let mut more = labelled.clone();
-    more["metadata"]["labels"]["b"] = json!("x");
-    managers.update(&labelled, &more, form(), writer("three"));
+    let mut with_second_label = labelled.clone();
+    with_second_label["metadata"]["labels"]["b"] = json!("x");
+    managers.update(
+        &labelled,
+        &with_second_label,
+        deployment_type(),
+        writer("three"),
+    );
     let added = json!({"f:metadata": {"f:labels": {"f:b": {}}}});
     assert_eq!(managers.to_json()[1]["fieldsV1"], added);
 }
@@ -200,14 +250,19 @@ fn a_status_written_before_the_first_apply_has_an_owner() {
     object["status"] = json!({"replicas": 1});
     let config = json!({"apiVersion": "apps/v1", "kind": "Deployment", "status": {"replicas": 2}});
     let apply = |created: &Value| {
-        let none = Set::default();
-        let mut managers =
-            Managers::before_first_apply(&object, Some(created), &none, form(), "apps/v1");
+        let empty_set = FieldSet::default();
+        let mut managers = Managers::before_first_apply(
+            &object,
+            Some(created),
+            &empty_set,
+            deployment_type(),
+            "apps/v1",
+        );
         let writer = Writer {
             subresource: "status",
             ..writer("m")
         };
-        managers.apply(&object, &config, form(), writer, false)
+        managers.apply(&object, &config, deployment_type(), writer, NO_FORCE)
     };
     let owner = r#""before-first-apply" with subresource "status" using apps/v1"#;
     assert_eq!(apply(&created).unwrap_err()[0].owner, owner);
@@ -217,39 +272,41 @@ fn a_status_written_before_the_first_apply_has_an_owner() {
 
 #[test]
 fn items_of_other_managers_keep_their_position_between_common_items() {
-    let names = |names: &str| containers(names.chars().map(|name| json!({"name": name})).collect());
+    // Each letter is the name of one container.
+    let config_with =
+        |names: &str| with_containers(names.chars().map(|name| json!({"name": name})).collect());
     for (before, config, expected) in [
         ("abc", "cb", "acb"),
         ("abcd", "dxb", "acdxb"),
         ("ab", "xa", "xab"),
         ("", "ba", "ba"),
     ] {
-        let (object, _) = apply_all(&[("one", names(before)), ("two", names(config))]);
+        let (object, _) = apply_all(&[("one", config_with(before)), ("two", config_with(config))]);
         let containers = object["spec"]["template"]["spec"]["containers"]
             .as_array()
             .unwrap();
         let found: String = containers
             .iter()
-            .filter_map(|one| one["name"].as_str())
+            .filter_map(|container| container["name"].as_str())
             .collect();
         assert_eq!(found, expected, "{before} and {config}");
     }
 }
 
-fn spec() -> impl Strategy<Value = Value> {
+fn arbitrary_deployment() -> impl Strategy<Value = Value> {
     let container = (
         0..4_usize,
         prop::option::of(0..3_i32),
         prop::option::of(0..2_i32),
     )
-        .prop_map(|(name, image, dir)| {
+        .prop_map(|(name, image, env_value)| {
             let name = ["a", "b", "c", "d"][name];
             let mut container = json!({ "name": name });
             if let Some(image) = image {
                 container["image"] = json!(image.to_string());
             }
-            if let Some(dir) = dir {
-                container["env"] = json!([{"name": "e", "value": dir.to_string()}]);
+            if let Some(env_value) = env_value {
+                container["env"] = json!([{"name": "e", "value": env_value.to_string()}]);
             }
             container
         });
@@ -290,22 +347,22 @@ proptest! {
     /// After any sequence of applies, the object contains the whole last configuration, and no manager owns a field
     /// that does not exist. Applying the last configuration again changes nothing.
     #[test]
-    fn the_object_contains_the_last_applied_configuration(configs in prop::collection::vec((0..3_usize, spec()), 1..8)) {
+    fn the_object_contains_the_last_applied_configuration(configs in prop::collection::vec((0..3_usize, arbitrary_deployment()), 1..8)) {
         let (mut object, mut managers) = (Value::Null, Managers::default());
         for (manager, config) in configs {
             let manager = ["one", "two", "three"][manager];
-            let mut applied = managers.apply(&object, &config, form(), writer(manager), true).unwrap();
+            let mut applied = managers.apply(&object, &config, deployment_type(), writer(manager), FORCE).unwrap();
             object = without_empty(&applied);
-            form().add_zero_values(&mut applied);
-            let all = fields_of(&applied, form()).with_declared_parents(form());
-            let merged = merge(&object, &config, form());
+            deployment_type().add_zero_values(&mut applied);
+            let all_fields = fields_of(&applied, deployment_type()).with_declared_parents(deployment_type());
+            let merged = merge(&object, &config, deployment_type());
             prop_assert_eq!(&without_empty(&merged), &object);
-            let none = Set::default();
+            let empty_set = FieldSet::default();
             for entry in managers.to_json().as_array().unwrap() {
-                prop_assert_eq!(Set::read(&entry["fieldsV1"]).without(&all), none.clone());
+                prop_assert_eq!(FieldSet::read(&entry["fieldsV1"]).without(&all_fields), empty_set.clone());
             }
             let managers_before = managers.clone();
-            let reapplied = managers.apply(&object, &config, form(), writer(manager), false).unwrap();
+            let reapplied = managers.apply(&object, &config, deployment_type(), writer(manager), NO_FORCE).unwrap();
             prop_assert_eq!(&without_empty(&reapplied), &object);
             prop_assert_eq!(&managers, &managers_before);
         }
@@ -321,8 +378,14 @@ fn conflicts_are_limited_in_number_and_in_length() {
     };
     let long_name = "m".repeat(10_000);
     let (object, mut managers) = apply_all(&[(long_name.as_str(), config("a"))]);
-    let refused = managers.apply(&object, &config("b"), form(), writer("two"), false);
-    let conflicts = refused.unwrap_err();
+    let result = managers.apply(
+        &object,
+        &config("b"),
+        deployment_type(),
+        writer("two"),
+        NO_FORCE,
+    );
+    let conflicts = result.unwrap_err();
     assert_eq!(conflicts.len(), 1_000);
     assert!(conflicts[0].owner.len() < 2_000);
 }

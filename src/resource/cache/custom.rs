@@ -41,6 +41,7 @@ struct Names {
 }
 
 impl Names {
+    /// All names, in the form in which they are checked for conflicts.
     fn all(&self) -> custom::Names<'_> {
         let names = [&self.plural, &self.singular, &self.kind, &self.list_kind];
         let short = self.short_names.iter().map(String::as_str);
@@ -98,8 +99,8 @@ impl CustomDefinition {
     /// cluster-scoped.
     pub fn key(&self, namespace: &str, name: &str) -> ObjectKey {
         let namespace = if self.is_namespaced() { namespace } else { "" };
-        let prefix = self.metadata.name.as_deref().unwrap_or_default();
-        ObjectKey::new(namespace, format!("{prefix}/{name}"))
+        let definition_name = self.metadata.name.as_deref().unwrap_or_default();
+        ObjectKey::new(namespace, format!("{definition_name}/{name}"))
     }
 }
 
@@ -123,43 +124,47 @@ impl Resource for CustomObject {
 
 impl CustomObject {
     /// Splits a key of the table into the name of the definition and the name of the object.
-    pub fn names(key: &ObjectKey) -> (&str, &str) {
+    pub fn split_key(key: &ObjectKey) -> (&str, &str) {
         key.name.split_once('/').unwrap_or_default()
     }
 
-    /// The resource (in its storage version) and the name of the object with this key.
+    /// The resource and the name of the object with this key. For a custom kind, the resource has the version "", which
+    /// stands for the storage version.
     pub fn resource_and_name(key: &ObjectKey) -> (ResourceName, &str) {
-        let (definition, name) = Self::names(key);
+        let (definition, name) = Self::split_key(key);
         let (plural, group) = definition.split_once('.').unwrap_or((definition, ""));
-        let mut built_in = kinds().iter();
-        let built_in = built_in.find(|row| row.plural == plural && row.group == group);
-        let version = built_in.map_or("", |row| row.version);
+        let mut built_ins = kinds().iter();
+        let built_in = built_ins.find(|kind| kind.plural == plural && kind.group == group);
+        let version = built_in.map_or("", |kind| kind.version);
         (ResourceName::new(group, version, plural), name)
     }
 
     /// The table key for an object of a built-in kind. `namespace` is ignored if the kind is cluster-scoped.
-    pub fn key_of(kind: &Kind, namespace: &str, name: &str) -> ObjectKey {
+    pub fn key_for_built_in(kind: &Kind, namespace: &str, name: &str) -> ObjectKey {
         let namespace = if kind.namespaced { namespace } else { "" };
-        ObjectKey::new(namespace, format!("{}/{name}", kind.prefix()))
+        ObjectKey::new(namespace, format!("{}/{name}", kind.qualified_plural()))
     }
 }
 
-/// Kinds that are not cached. They may have very many objects, and these objects are neither owners nor dependents.
+/// The store key prefixes of the kinds that are not cached. These kinds may have very many objects, which neither own
+/// other objects nor have an owner.
 const NOT_CACHED: [&str; 2] = ["events", "ipaddresses.networking.k8s.io"];
 
 /// The key of an object in [`CustomObject`]'s table; `None` if its kind does not belong in that table.
-pub(super) fn key(prefix: &str, key: &ObjectKey) -> Option<ObjectKey> {
-    let is_kind = || prefix.contains('.') || find("", "v1", prefix).is_some();
-    let belongs_in_table = !NOT_CACHED.contains(&prefix) && !has_table(prefix) && is_kind();
+/// `prefix` is the first part of the object's store key: `<plural>.<group>`, or `<plural>` for the core group.
+pub(super) fn table_key(prefix: &str, key: &ObjectKey) -> Option<ObjectKey> {
+    let names_a_kind = || prefix.contains('.') || find("", "v1", prefix).is_some();
+    let belongs_in_table = !NOT_CACHED.contains(&prefix) && !has_table(prefix) && names_a_kind();
     belongs_in_table.then(|| ObjectKey::new(&key.namespace, format!("{prefix}/{}", key.name)))
 }
 
 /// The built-in kinds with this name whose objects are in [`CustomObject`]'s table.
-pub fn untyped_kinds(kind: &str) -> impl Iterator<Item = &'static Kind> {
-    let named = kinds().iter().filter(move |row| row.kind == kind);
-    named.filter(|row| {
-        let prefix = row.prefix();
-        row.translation().is_none() && !NOT_CACHED.contains(&prefix.as_str()) && !has_table(&prefix)
+pub fn untyped_kinds(name: &str) -> impl Iterator<Item = &'static Kind> {
+    let same_name = kinds().iter().filter(move |kind| kind.kind == name);
+    same_name.filter(|kind| {
+        let prefix = kind.qualified_plural();
+        let is_storage_version = kind.translation().is_none();
+        is_storage_version && !NOT_CACHED.contains(&prefix.as_str()) && !has_table(&prefix)
     })
 }
 

@@ -1,8 +1,8 @@
 //! [`Entry`]: one object in a table of the cache. A pod is decoded only while controllers use it.
 //!
-//! A decoded pod takes about 10 KB. The pod's JSON takes 2 KB, and is shared with the store. So the cache always keeps
-//! only the JSON and a [`PodSummary`] of each pod. `release.rs` *releases* an unused pod, which means that it drops the
-//! decoded form. The next reader decodes the pod again.
+//! A decoded pod takes about 10 KB. The pod's JSON takes 2 KB, and is shared with the store. So the cache keeps only
+//! the JSON and a [`PodSummary`] of each pod permanently. When a pod is not in use, `release.rs` *releases* it: the
+//! decoded form is dropped. The next reader decodes the pod again.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ type Labels = BTreeMap<String, String>;
     reason = "the flags do not depend on each other"
 )]
 pub struct PodSummary {
-    /// Pods of one workload usually have equal labels and adjacent names. Such neighbours share one `Arc`.
+    /// Pods of one workload usually have equal labels and are neighbours in the table. Such pods share one `Arc`.
     labels: Option<Arc<Labels>>,
     node: Option<Box<str>>,
     phase: Box<str>,
@@ -38,12 +38,15 @@ pub struct PodSummary {
 }
 
 impl PodSummary {
-    /// Summarises a pod. If one of the `others` has equal labels, the new summary reuses those labels to save memory.
-    pub(super) fn of<'a>(pod: &Pod, others: impl Iterator<Item = &'a Self>) -> Self {
+    /// Summarises a pod. If one of the `neighbours` has equal labels, the new summary shares those labels to save
+    /// memory.
+    pub(super) fn of<'a>(pod: &Pod, neighbours: impl Iterator<Item = &'a Self>) -> Self {
         let labels = pod.metadata.labels.as_ref().map(|labels| {
-            let mut other_labels = others.filter_map(|other| other.labels.as_ref());
-            let same = other_labels.find(|other| ***other == *labels);
-            same.cloned().unwrap_or_else(|| Arc::new(labels.clone()))
+            let mut other_labels = neighbours.filter_map(|other| other.labels.as_ref());
+            let equal_labels = other_labels.find(|other| ***other == *labels);
+            equal_labels
+                .cloned()
+                .unwrap_or_else(|| Arc::new(labels.clone()))
         });
         let node = node_name(pod).map(Box::from);
         let has_scheduling_failed =
@@ -91,7 +94,7 @@ impl PodSummary {
         self.has_claims
     }
 
-    /// The name of the pod's controller, if the controller has this kind.
+    /// The name of the pod's controller (the owner that manages it), if the controller has this kind.
     pub fn controller(&self, kind: &str) -> Option<&str> {
         let (controller_kind, name) = self.controller.as_ref()?;
         (**controller_kind == *kind).then_some(name)
@@ -177,13 +180,13 @@ impl<T: Cached> Entry<T> {
     /// Returns a copy of the entry without the decoded pod. Returns `None` if the pod is already released, has changed
     /// after `unchanged_since`, or is unschedulable.
     ///
-    /// Unschedulable pods stay decoded because they are all read at once on the thread that runs Raft. Decoding them
-    /// would block that thread for too long.
-    pub(super) fn released(&self, unchanged_since: Revision) -> Option<Self> {
+    /// Unschedulable pods stay decoded because the scheduler reads them all at once, on the thread that runs Raft.
+    /// Decoding them would block that thread for too long.
+    pub(super) fn to_released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
-        let should_keep =
+        let must_stay_decoded =
             lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
-        (!should_keep).then(|| {
+        (!must_stay_decoded).then(|| {
             Self::Lazy(Arc::new(Lazy {
                 record: lazy.record.clone(),
                 summary: lazy.summary.clone(),

@@ -13,8 +13,8 @@ use crate::store::{Event, Record, View};
 
 /// Maximum number of objects in one piece. Reading a piece and reacting to its changes then takes a few milliseconds.
 const PIECE_OBJECTS_MAX: usize = 100;
-/// A piece ends when its values reach this many bytes, which take about a millisecond to decode. The last object of a
-/// piece may exceed this limit by up to 1.5 MB.
+/// A piece ends when its objects have this many bytes in total. Decoding them takes about a millisecond. The last
+/// object is always read whole, so a piece may exceed this limit by up to 1.5 MB.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A cache that is being filled.
@@ -27,7 +27,7 @@ pub struct Filling {
     next_key: Option<String>,
 }
 
-/// The changes that one step has applied to the cache.
+/// The changes that one call of [`Filling::read_piece`] or [`Filling::apply_events`] has applied to the cache.
 #[derive(Debug, Default)]
 pub struct AppliedChanges {
     /// The changed objects of cached kinds.
@@ -77,12 +77,13 @@ impl Filling {
         self.apply_to_cache(events)
     }
 
-    /// Applies changes committed since the last call. `view` is the state after them.
+    /// Applies the events that were committed since the last call, except those for keys that have not been read yet.
+    /// `view` is the state after the events.
     pub fn apply_events(&mut self, view: &View, events: &[Event]) -> AppliedChanges {
         let is_already_read = |event: &&Event| {
             self.next_key
                 .as_deref()
-                .is_none_or(|start| *event.key < *start)
+                .is_none_or(|next_key| *event.key < *next_key)
         };
         let events = events.iter().filter(is_already_read).cloned().collect();
         self.cache.revision = view.revision();

@@ -16,15 +16,15 @@ pub(super) struct Index(OrdSet<(Arc<str>, Arc<ObjectKey>)>);
 
 impl Index {
     /// Records that an object has this value.
-    pub(super) fn link(&mut self, value: &str, key: &Arc<ObjectKey>) {
-        let existing = self.range(value, None).next();
-        // All entries with the same value share one allocation of the string.
+    pub(super) fn insert(&mut self, value: &str, key: &Arc<ObjectKey>) {
+        let existing = self.pairs_after(value, None).next();
+        // All pairs with the same value share one allocation of the string.
         let value = existing.map_or_else(|| Arc::from(value), |(value, _)| value.clone());
         self.0.insert((value, key.clone()));
     }
 
     /// Records that an object no longer has this value.
-    pub(super) fn unlink(&mut self, value: &str, key: &Arc<ObjectKey>) {
+    pub(super) fn remove(&mut self, value: &str, key: &Arc<ObjectKey>) {
         self.0.remove(&(Arc::from(value), key.clone()));
     }
 
@@ -34,10 +34,11 @@ impl Index {
         value: &str,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = &'a ObjectKey> + use<'a> {
-        self.range(value, last).map(|(_, key)| &**key)
+        self.pairs_after(value, last).map(|(_, key)| &**key)
     }
 
-    fn range<'a>(
+    /// The pairs with this value, in order, starting after the key `last`.
+    fn pairs_after<'a>(
         &'a self,
         value: &str,
         last: Option<&ObjectKey>,
@@ -65,16 +66,16 @@ mod tests {
         };
         let mut index = Index::default();
         for (value, name) in [("n1", "b"), ("n1", "a"), ("n10", "c"), ("n1", "a")] {
-            index.link(value, &key(name));
+            index.insert(value, &key(name));
         }
-        let before = index.clone();
-        index.unlink("n1", &key("b"));
-        index.unlink("n1", &key("c"));
+        let earlier_clone = index.clone();
+        index.remove("n1", &key("b"));
+        index.remove("n1", &key("c"));
         assert_eq!(names(&index, "n1"), ["a"]);
         assert_eq!(names(&index, "n10"), ["c"]);
         assert_eq!(names(&index, "n"), [""; 0]);
-        assert_eq!(names(&before, "n1"), ["a", "b"]);
-        let rest = before.keys_after("n1", Some(&key("a")));
+        assert_eq!(names(&earlier_clone, "n1"), ["a", "b"]);
+        let rest = earlier_clone.keys_after("n1", Some(&key("a")));
         assert_eq!(rest.map(|key| &key.name).collect::<Vec<_>>(), ["b"]);
     }
 }

@@ -7,11 +7,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::nodes::{INCARNATION, is_ready, outside_addresses};
 use crate::resource::validate::ingress::CLASS_ANNOTATION;
 
-/// The IngressClass that every cluster has.
+/// The name of the IngressClass that every cluster has.
 pub const CLASS: &str = "kagero";
 /// The `spec.controller` of the class [`CLASS`]. It names the Ingress controller that is built into the nodes.
 pub const CONTROLLER: &str = "kagero.dev/ingress";
-/// Annotation of a Node that serves Ingresses. The value is the incarnation (the ID of the node's process) that serves
+/// Annotation of a Node that serves Ingresses. The value is the ID of the incarnation (the node's process) that serves
 /// them. After the node restarts with a new incarnation, the old value has no effect.
 pub const SERVES_INGRESS: &str = "kagero.dev/serves-ingress";
 
@@ -25,7 +25,7 @@ pub fn class_of(ingress: &Ingress) -> Option<&str> {
 
 /// Whether Kagero's nodes serve an Ingress. The nodes ignore an Ingress only if its IngressClass exists and names
 /// another controller. For example, Kagero serves an Ingress of the class `nginx` until that class is installed.
-pub fn is_ours<'a>(
+pub fn is_served_by_kagero<'a>(
     ingress: &Ingress,
     find_class: impl FnOnce(&str) -> Option<&'a IngressClass>,
 ) -> bool {
@@ -35,7 +35,7 @@ pub fn is_ours<'a>(
 }
 
 /// The addresses at which a node serves Ingresses; `None` if the node serves no Ingresses or is not ready.
-pub fn addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
+pub fn serving_addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
     let annotations = node.metadata.annotations.as_ref()?;
     let serving_incarnation = annotations.get(SERVES_INGRESS)?;
     if annotations.get(INCARNATION) != Some(serving_incarnation) || !is_ready(node) {
@@ -45,7 +45,7 @@ pub fn addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
 }
 
 /// Whether a Node's annotations say that its current process serves Ingresses.
-pub fn serves(meta: &ObjectMeta) -> bool {
-    let get = |name: &str| meta.annotations.as_ref()?.get(name);
-    get(SERVES_INGRESS).is_some() && get(SERVES_INGRESS) == get(INCARNATION)
+pub fn serves_ingresses(meta: &ObjectMeta) -> bool {
+    let annotation = |name: &str| meta.annotations.as_ref()?.get(name);
+    annotation(SERVES_INGRESS).is_some() && annotation(SERVES_INGRESS) == annotation(INCARNATION)
 }

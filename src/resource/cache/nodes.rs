@@ -1,7 +1,8 @@
 //! Helpers for reading a Node: its readiness, its addresses, and its termination notice (the cloud's warning that the
 //! machine will soon be shut down).
 //!
-//! The scheduler, the controllers and the dispatcher act on these facts. Taints are in `taints.rs`.
+//! The scheduler, the controllers and the dispatcher (which sends pods to their nodes) use these helpers. Taints are in
+//! `taints.rs`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,10 +22,10 @@ pub const REGISTRAR: &str = "system:kagero:node-link";
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
 pub const EVICTION: &str = "kagero.dev/eviction";
 
-/// The maximum length of an [`EVICTION`] value, in bytes; longer values are ignored. Nodes write 130 bytes. The limit
-/// is small because the value is parsed again for each pod of the node.
+/// The maximum length of an [`EVICTION`] value, in bytes; longer values are ignored. A real notice has about 130 bytes.
+/// The limit is small because the value is parsed again for each pod of the node.
 const EVICTION_BYTES_MAX: usize = 512;
-/// Plausible times, in seconds since the Unix epoch: until the year 3000.
+/// The times that a notice may contain, in seconds since 1970. The range ends in the year 3000.
 const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 0..32_503_680_000;
 
 /// The termination notice of a node's machine.
@@ -49,17 +50,15 @@ impl TerminationNotice {
 /// The termination notice of the node's current incarnation. A notice is ignored if it is unreadable or has implausible
 /// times. This check is needed because any client that may write Nodes can forge a notice, and the leader does
 /// arithmetic with the times.
-pub fn eviction(node: &Node) -> Option<TerminationNotice> {
+pub fn termination_notice_of(node: &Node) -> Option<TerminationNotice> {
     let annotations = node.metadata.annotations.as_ref()?;
     let text = annotations.get(EVICTION)?;
     let text = Some(text).filter(|text| text.len() <= EVICTION_BYTES_MAX)?;
-    let eviction: TerminationNotice = serde_json::from_str(text).ok()?;
+    let notice: TerminationNotice = serde_json::from_str(text).ok()?;
     let is_plausible = |time: Timestamp| PLAUSIBLE_SECONDS.contains(&time.as_second());
-    let (is_current, has_plausible_times) = (
-        annotations.get(INCARNATION) == Some(&eviction.incarnation),
-        is_plausible(eviction.since) && is_plausible(eviction.deadline),
-    );
-    (is_current && has_plausible_times).then_some(eviction)
+    let is_current = annotations.get(INCARNATION) == Some(&notice.incarnation);
+    let has_plausible_times = is_plausible(notice.since) && is_plausible(notice.deadline);
+    (is_current && has_plausible_times).then_some(notice)
 }
 
 /// The condition of this type.
@@ -105,9 +104,12 @@ pub fn outside_addresses(node: &Node) -> impl Iterator<Item = &str> {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contact {
+    /// The `host:port` on which the node's API listens.
     api: String,
+    /// Whether pods reach the API at the gateway address of the node's pod network, with the port of `api`.
     #[serde(default)]
     api_at_gateway: bool,
+    /// The name of the token with which the node joined.
     #[serde(default)]
     token: Option<String>,
 }
@@ -132,7 +134,8 @@ pub fn api_address(node: &Node) -> Option<SocketAddr> {
     let host = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     if contact.api_at_gateway {
         let range = Range::parse(node.spec.as_ref()?.pod_cidr.as_deref()?)?;
-        return Some(SocketAddr::new(range.at(1), port));
+        let gateway = range.at(1);
+        return Some(SocketAddr::new(gateway, port));
     }
     if host.is_some_and(|host| host.is_loopback()) {
         return None;
@@ -170,23 +173,24 @@ mod tests {
             since: "2026-01-01T00:00:00.5Z".parse().unwrap(),
             deadline: "2026-01-01T00:00:30.5Z".parse().unwrap(),
         };
-        let read = |incarnation: &str, text: &str| {
+        let notice_on_node = |incarnation: &str, text: &str| {
             let annotations = json!({INCARNATION: incarnation, EVICTION: text});
             let node = json!({"metadata": {"annotations": annotations}});
-            eviction(&serde_json::from_value(node).unwrap())
+            termination_notice_of(&serde_json::from_value(node).unwrap())
         };
-        assert_eq!(read("0a", &notice.encode()), Some(notice.clone()));
+        assert_eq!(notice_on_node("0a", &notice.encode()), Some(notice.clone()));
         assert_eq!(
-            read("0b", &notice.encode()),
+            notice_on_node("0b", &notice.encode()),
             None,
             "the notice of another incarnation should be ignored"
         );
-        assert_eq!(read("0a", "soon"), None);
+        assert_eq!(notice_on_node("0a", "soon"), None);
         for time in [Timestamp::MIN, Timestamp::MAX] {
-            let (mut since, mut deadline) = (notice.clone(), notice.clone());
-            (since.since, deadline.deadline) = (time, time);
-            assert_eq!(read("0a", &since.encode()), None, "{time}");
-            assert_eq!(read("0a", &deadline.encode()), None, "{time}");
+            let (mut bad_since, mut bad_deadline) = (notice.clone(), notice.clone());
+            bad_since.since = time;
+            bad_deadline.deadline = time;
+            assert_eq!(notice_on_node("0a", &bad_since.encode()), None, "{time}");
+            assert_eq!(notice_on_node("0a", &bad_deadline.encode()), None, "{time}");
         }
     }
 }

@@ -1,7 +1,8 @@
 //! [`Partial`], an object of which only the metadata is decoded, like Kubernetes' `PartialObjectMetadata`.
 //!
 //! Controllers need only the metadata of ConfigMaps and Secrets, and nodes receive the JSON of these objects unchanged.
-//! So a leader holds the data only once, in the store. A newly elected leader also saves the time to decode the data.
+//! A `Partial` shares its JSON with the store, so the leader holds the data in memory only once. A newly elected leader
+//! also spends no time on decoding the data.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -14,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::resource::pod_certificate::carrier;
 
-/// An object of kind `T` with decoded metadata.
+/// An object of kind `T` as JSON, of which only the metadata is decoded.
 pub struct Partial<T> {
     /// The decoded metadata.
     pub metadata: ObjectMeta,
@@ -58,13 +59,14 @@ impl<T: Resource> Resource for Partial<T> {
 
 /// A type in which the cache can hold objects.
 pub trait Decode: Sized {
-    /// Decodes the parts of an object that this type has.
+    /// Decodes an object from its stored JSON. Fields that this type does not have are ignored.
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error>;
 }
 
 impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        let decoded: Self = match carrier::pack(json) {
+        // `T` would drop `podCertificate` volume sources, so `insert_placeholders` replaces them by placeholders that `T` keeps.
+        let decoded: Self = match carrier::insert_placeholders(json) {
             Some(packed) => serde_json::from_value(packed)?,
             None => serde_json::from_slice(json)?,
         };

@@ -1,13 +1,13 @@
 //! Reads a typed Pod: whether it is active, ready or finished, and which resources it requests.
 //!
-//! The scheduler, the controllers and the dispatcher act on these facts.
+//! The scheduler, the controllers and the dispatcher (which sends pods to their nodes) use these helpers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, EphemeralContainer, Pod, PodSpec, PodStatus, ResourceRequirements,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 
 use super::controller_of;
 use crate::resource::schema::quantity::{Quantity, QuantityError};
@@ -48,7 +48,7 @@ pub fn is_bound(pod: &Pod) -> bool {
 
 /// With the value `allow`, this annotation lets a pod reach the cloud's metadata service. The pod can then use the
 /// cloud identity of its machine.
-pub const METADATA_SERVICE: &str = "kagero.dev/metadata-service";
+pub const METADATA_SERVICE_ANNOTATION: &str = "kagero.dev/metadata-service";
 
 /// The node to which the pod is bound.
 pub fn node_name(pod: &Pod) -> Option<&str> {
@@ -58,8 +58,8 @@ pub fn node_name(pod: &Pod) -> Option<&str> {
 
 /// Whether the pod is unique: two pods with its name must never run at the same time. Pods of StatefulSets are unique.
 pub fn is_unique(pod: &Pod) -> bool {
-    let manager = controller_of(&pod.metadata);
-    manager.is_some_and(|owner| manages_unique_pods(&owner.api_version, &owner.kind))
+    let controller = controller_of(&pod.metadata);
+    controller.is_some_and(|owner| manages_unique_pods(&owner.api_version, &owner.kind))
 }
 
 /// Whether pods managed by this kind of object are unique.
@@ -101,7 +101,8 @@ pub fn are_readiness_gates_met(pod: &Pod) -> bool {
 }
 
 /// Whether the pod has finished and left nothing on its node, not even a log, because none of its containers was ever
-/// created. Such a pod can be removed without an answer from its node.
+/// created. Such a pod can be removed without a confirmation from its node. Returns false for a pod that is unique or
+/// already being deleted.
 pub fn has_left_nothing_on_node(pod: &Pod) -> bool {
     let status = status(pod);
     let containers = status.into_iter().flat_map(|status| {
@@ -109,8 +110,9 @@ pub fn has_left_nothing_on_node(pod: &Pod) -> bool {
         init.chain(status.container_statuses.iter().flatten())
     });
     let was_created = |container: &ContainerStatus| {
-        let last = container.last_state.as_ref();
-        container.container_id.is_some() || last.is_some_and(|state| state.terminated.is_some())
+        let last_state = container.last_state.as_ref();
+        let has_run_before = last_state.is_some_and(|state| state.terminated.is_some());
+        container.container_id.is_some() || has_run_before
     };
     is_terminated(pod)
         && !is_terminating(pod)
@@ -122,7 +124,7 @@ fn status(pod: &Pod) -> Option<&PodStatus> {
     pod.status.as_ref()
 }
 
-/// The pod's ephemeral containers (`kubectl debug`), as ordinary ones.
+/// The pod's ephemeral containers (`kubectl debug`), converted to ordinary containers.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let spec = pod.spec.as_ref();
     let containers = spec.and_then(|spec| spec.ephemeral_containers.clone());
@@ -157,7 +159,7 @@ pub fn requests(pod: &Pod) -> Result<Requests, QuantityError> {
     let Some(spec) = &pod.spec else {
         return Ok(Requests::default());
     };
-    let sums = sums(spec, Part::Requests, |name| {
+    let sums = sums(spec, AmountKind::Requests, |name| {
         ["cpu", "memory"].contains(&name)
     })?;
     let sum = |name: &str| sums.get(name).copied().unwrap_or_default();
@@ -177,14 +179,14 @@ pub fn other_requests(pod: &Pod) -> Result<BTreeMap<String, u64>, QuantityError>
         return Ok(BTreeMap::new());
     };
     let is_other = |name: &str| name == EPHEMERAL_STORAGE || is_extended(name);
-    let sums = sums(spec, Part::Requests, is_other)?.into_iter();
+    let sums = sums(spec, AmountKind::Requests, is_other)?.into_iter();
     let sums = sums.filter(|(_, sum)| *sum > 0);
     Ok(sums.map(|(name, sum)| (name.to_owned(), sum)).collect())
 }
 
 /// Selects either the requests or the limits of a container or a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum AmountKind {
     /// `resources.requests`.
     Requests,
     /// `resources.limits`.
@@ -199,15 +201,18 @@ pub fn is_pod_level(name: &str) -> bool {
 /// The pod-level resources (`spec.resources`), if the pod sets any.
 pub fn pod_level_resources(spec: &PodSpec) -> Option<&ResourceRequirements> {
     let resources = spec.resources.as_ref()?;
-    let parts = [&resources.requests, &resources.limits];
-    let mut names = parts.into_iter().flatten().flat_map(BTreeMap::keys);
+    let amounts = [&resources.requests, &resources.limits];
+    let mut names = amounts.into_iter().flatten().flat_map(BTreeMap::keys);
     names.any(|name| is_pod_level(name)).then_some(resources)
 }
 
-/// The sum of each resource, by the same rule as [`requests`]. CPU in thousandths, all other resources in whole units. A
-/// resource that neither the pod nor a container names is absent.
-pub fn totals(spec: &PodSpec, part: Part) -> Result<BTreeMap<&str, u64>, QuantityError> {
-    sums(spec, part, |_| true)
+/// The sum of each resource, by the same rule as [`requests`]. CPU is counted in thousandths, and all other resources
+/// in whole units. A resource is left out if neither the pod nor a container names it.
+pub fn totals(
+    spec: &PodSpec,
+    amount_kind: AmountKind,
+) -> Result<BTreeMap<&str, u64>, QuantityError> {
+    sums(spec, amount_kind, |_| true)
 }
 
 /// Whether a resource name stands for huge pages, or has a domain other than `kubernetes.io`, like `nvidia.com/gpu`.
@@ -220,61 +225,61 @@ pub fn is_extended(name: &str) -> bool {
             .is_some_and(|(domain, _)| is_third_party(domain))
 }
 
-/// The sum of one resource's requests, computed container by container.
+/// The sum of one resource's requests or limits, computed container by container.
 #[derive(Default)]
 struct Sum {
-    /// Requested by the sidecars so far.
+    /// The total of the sidecars that have been counted so far.
     sidecars: u64,
-    /// The maximum at any time while init containers run.
-    peak: u64,
-    /// Requested by the main containers, without sidecars.
+    /// The highest total at any time while init containers run.
+    init_peak: u64,
+    /// The total of the main containers, without sidecars.
     main_containers: u64,
 }
 
 /// The pod's total request or limit for each resource that `is_wanted` selects, by resource name.
 fn sums<'a>(
     spec: &'a PodSpec,
-    part: Part,
+    amount_kind: AmountKind,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<&'a str, u64>, QuantityError> {
     let container_amounts =
-        |container: &'a Container| amounts_of(container.resources.as_ref(), part);
+        |container: &'a Container| amounts_of(container.resources.as_ref(), amount_kind);
     let mut sums = BTreeMap::<&str, Sum>::new();
     for container in spec.init_containers.iter().flatten() {
         let is_sidecar = container.restart_policy.as_deref() == Some("Always");
         for (name, text) in container_amounts(container).filter(|(name, _)| is_wanted(name)) {
-            let (amount, sum) = (amount(name, text)?, sums.entry(name).or_default());
-            let running = sum.sidecars.saturating_add(amount);
-            sum.peak = sum.peak.max(running);
+            let (amount, sum) = (parse_amount(name, text)?, sums.entry(name).or_default());
+            let running_total = sum.sidecars.saturating_add(amount);
+            sum.init_peak = sum.init_peak.max(running_total);
             if is_sidecar {
-                sum.sidecars = running;
+                sum.sidecars = running_total;
             }
         }
     }
     for container in &spec.containers {
         for (name, text) in container_amounts(container).filter(|(name, _)| is_wanted(name)) {
-            let (amount, sum) = (amount(name, text)?, sums.entry(name).or_default());
+            let (amount, sum) = (parse_amount(name, text)?, sums.entry(name).or_default());
             sum.main_containers = sum.main_containers.saturating_add(amount);
         }
     }
-    let effective = |(name, sum): (_, Sum)| {
-        let together = sum.sidecars.saturating_add(sum.main_containers);
-        (name, together.max(sum.peak))
+    let effective_sum = |(name, sum): (_, Sum)| {
+        let total_after_init = sum.sidecars.saturating_add(sum.main_containers);
+        (name, total_after_init.max(sum.init_peak))
     };
-    let mut sums: BTreeMap<&str, u64> = sums.into_iter().map(effective).collect();
-    let pod_level = amounts_of(spec.resources.as_ref(), part);
+    let mut sums: BTreeMap<&str, u64> = sums.into_iter().map(effective_sum).collect();
+    let pod_level = amounts_of(spec.resources.as_ref(), amount_kind);
     for (name, text) in pod_level.filter(|(name, _)| is_pod_level(name) && is_wanted(name)) {
-        sums.insert(name, amount(name, text)?);
+        sums.insert(name, parse_amount(name, text)?);
     }
     let overhead = spec.overhead.iter().flatten();
     for (name, text) in overhead.filter(|(name, _)| is_wanted(name)) {
         // Overhead is added only to limits that exist. It does not create a limit.
-        let sum = match part {
-            Part::Requests => Some(sums.entry(name).or_default()),
-            Part::Limits => sums.get_mut(name.as_str()),
+        let sum = match amount_kind {
+            AmountKind::Requests => Some(sums.entry(name).or_default()),
+            AmountKind::Limits => sums.get_mut(name.as_str()),
         };
         if let Some(sum) = sum {
-            *sum = sum.saturating_add(amount(name, text)?);
+            *sum = sum.saturating_add(parse_amount(name, text)?);
         }
     }
     Ok(sums)
@@ -282,18 +287,18 @@ fn sums<'a>(
 
 fn amounts_of(
     resources: Option<&ResourceRequirements>,
-    part: Part,
-) -> impl Iterator<Item = (&str, &Text)> {
-    let amounts = resources.and_then(|resources| match part {
-        Part::Requests => resources.requests.as_ref(),
-        Part::Limits => resources.limits.as_ref(),
+    amount_kind: AmountKind,
+) -> impl Iterator<Item = (&str, &QuantityText)> {
+    let amounts = resources.and_then(|resources| match amount_kind {
+        AmountKind::Requests => resources.requests.as_ref(),
+        AmountKind::Limits => resources.limits.as_ref(),
     });
     let amounts = amounts.into_iter().flatten();
     amounts.map(|(name, text)| (name.as_str(), text))
 }
 
-/// CPU in thousandths, all other resources in whole units.
-fn amount(name: &str, text: &Text) -> Result<u64, QuantityError> {
+/// Parses an amount of the resource `name`. The result is in thousandths for CPU, and in whole units otherwise.
+fn parse_amount(name: &str, text: &QuantityText) -> Result<u64, QuantityError> {
     let quantity = Quantity::parse(&text.0)?;
     Ok(if name == "cpu" {
         quantity.millis()
@@ -370,7 +375,7 @@ mod tests {
             memory_bytes: 20,
         };
         assert_eq!(requests(&pod), Ok(expected));
-        let limits = totals(pod.spec.as_ref().unwrap(), Part::Limits).unwrap();
+        let limits = totals(pod.spec.as_ref().unwrap(), AmountKind::Limits).unwrap();
         assert_eq!(limits, [("cpu", 2_001), ("memory", 50)].into());
     }
 
@@ -429,9 +434,9 @@ mod tests {
         };
         let never_started = failed_pod(status(json!({"state": {"waiting": {}}})));
         assert!(has_left_nothing_on_node(&never_started));
-        let ran = failed_pod(status(json!({"containerID": "docker://1"})));
+        let started = failed_pod(status(json!({"containerID": "docker://1"})));
         assert!(
-            !has_left_nothing_on_node(&ran),
+            !has_left_nothing_on_node(&started),
             "a pod that ran should have left a log"
         );
         let mut terminating = never_started.clone();

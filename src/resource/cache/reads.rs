@@ -1,7 +1,8 @@
 //! Finds the ConfigMaps, Secrets and claims that a pod uses. The leader sends these objects to the pod's node. An object
 //! is sent only once, even if several pods on the node use it.
 //!
-//! The result has only the keys of the objects, because an object may not exist yet. The pod waits for a missing object.
+//! [`reads`] returns only the keys of the objects, because an object may not exist yet. A pod waits until the objects
+//! that it needs exist.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +12,23 @@ use serde::{Deserialize, Serialize};
 use super::pods::ephemeral_containers;
 use super::storage::claims_of;
 use crate::resource::ObjectKey;
-use crate::resource::node_reads::NodeReads;
+use crate::resource::node_reads::PodClusterRefs;
 
 /// A reference to an object that a pod reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Read {
+pub enum ReadTarget {
     /// A ConfigMap.
     ConfigMap(ObjectKey),
     /// A Secret.
     Secret(ObjectKey),
     /// A PersistentVolumeClaim. The leader sends the PersistentVolume that is bound to the claim.
     Claim(ObjectKey),
-    /// The tokens and certificates of the pod with this key, and the data that the pod needs from cluster-scoped
-    /// objects (see `node_reads`). The pod's node produces all of this data itself.
+    /// Data that the pod's node produces itself: the pod's tokens and certificates, and what the pod needs from
+    /// ClusterTrustBundles and its RuntimeClass (see `node_reads`). The key is the key of the pod.
     Tokens(ObjectKey),
 }
 
-impl Read {
+impl ReadTarget {
     /// The object's key.
     pub fn key(&self) -> &ObjectKey {
         let (Self::ConfigMap(key) | Self::Secret(key) | Self::Claim(key) | Self::Tokens(key)) =
@@ -38,42 +39,44 @@ impl Read {
 
 /// Names of the objects that a pod uses, in its namespace.
 #[derive(Default)]
-struct Names {
+struct UsedNames {
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
-    /// Whether the pod has tokens, or needs data from cluster-scoped objects.
-    tokens: bool,
+    /// Whether the pod needs the data that [`ReadTarget::Tokens`] stands for.
+    needs_tokens: bool,
 }
 
 /// The objects named in a pod's environment and volumes, and its pull secrets.
-pub fn reads(pod: &Pod) -> BTreeSet<Read> {
-    let mut names = Names::default();
+pub fn reads(pod: &Pod) -> BTreeSet<ReadTarget> {
+    let mut names = UsedNames::default();
     if let Some(spec) = &pod.spec {
-        let init = spec.init_containers.iter().flatten();
-        for container in spec.containers.iter().chain(init) {
+        let init_containers = spec.init_containers.iter().flatten();
+        for container in spec.containers.iter().chain(init_containers) {
             names.add_container(container);
         }
         for container in ephemeral_containers(pod) {
             names.add_container(&container);
         }
         names.add_volumes(spec);
-        names.tokens |= NodeReads::of(pod).is_some();
-        let pull = spec.image_pull_secrets.iter().flatten();
-        names.secrets.extend(pull.map(|secret| secret.name.clone()));
+        names.needs_tokens |= PodClusterRefs::of(pod).is_some();
+        let pull_secrets = spec.image_pull_secrets.iter().flatten();
+        names
+            .secrets
+            .extend(pull_secrets.map(|secret| secret.name.clone()));
     }
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let key = |name: String| ObjectKey::new(namespace, name);
     let maps = names.config_maps.into_iter();
-    let maps = maps.map(|name| Read::ConfigMap(key(name)));
+    let maps = maps.map(|name| ReadTarget::ConfigMap(key(name)));
     let secrets = names.secrets.into_iter();
-    let secrets = secrets.map(|name| Read::Secret(key(name)));
-    let claims = claims_of(pod).map(|used| Read::Claim(key(used.claim)));
+    let secrets = secrets.map(|name| ReadTarget::Secret(key(name)));
+    let claims = claims_of(pod).map(|used| ReadTarget::Claim(key(used.claim)));
     let name = pod.metadata.name.clone().unwrap_or_default();
-    let tokens = names.tokens.then(|| Read::Tokens(key(name)));
+    let tokens = names.needs_tokens.then(|| ReadTarget::Tokens(key(name)));
     maps.chain(secrets).chain(claims).chain(tokens).collect()
 }
 
-impl Names {
+impl UsedNames {
     fn add_container(&mut self, container: &Container) {
         for source in container.env_from.iter().flatten() {
             self.config_maps
@@ -113,7 +116,7 @@ impl Names {
                     .extend(source.config_map.as_ref().map(|r| r.name.clone()));
                 self.secrets
                     .extend(source.secret.as_ref().map(|r| r.name.clone()));
-                self.tokens |= source.service_account_token.is_some();
+                self.needs_tokens |= source.service_account_token.is_some();
             }
         }
     }
@@ -148,10 +151,10 @@ mod tests {
         let key = |name: &&str| ObjectKey::new("n", *name);
         let maps = ["m1", "m2", "m3"];
         let secrets = ["s1", "s2", "s3", "s4"];
-        let maps = maps.iter().map(|name| Read::ConfigMap(key(name)));
-        let expected = maps.chain(secrets.iter().map(|name| Read::Secret(key(name))));
+        let maps = maps.iter().map(|name| ReadTarget::ConfigMap(key(name)));
+        let expected = maps.chain(secrets.iter().map(|name| ReadTarget::Secret(key(name))));
         let claims = ["c", "p-z"];
-        let expected = expected.chain(claims.iter().map(|name| Read::Claim(key(name))));
+        let expected = expected.chain(claims.iter().map(|name| ReadTarget::Claim(key(name))));
         assert_eq!(reads(&pod), expected.collect());
     }
 }

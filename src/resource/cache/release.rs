@@ -1,4 +1,5 @@
-//! [`PodRelease`] drops the decoded form of pods that are not in use, which saves a leader most of its memory.
+//! [`PodRelease`] *releases* pods that are not in use: it drops their decoded form and keeps their JSON. This saves
+//! most of a leader's memory.
 //!
 //! Releasing a pod does not change any query result; it only makes the next read of the pod slower. A changed pod stays
 //! decoded while the controllers react to the change. A pod that is read later is decoded again. A periodic sweep over
@@ -15,15 +16,16 @@ use crate::store::Revision;
 /// The number of most recently changed pods that stay decoded (about 5 MB). Sweeps do nothing in a cluster that has at
 /// most this many pods.
 const RECENT_CHANGES_MAX: usize = 500;
-/// The maximum number of pods that one call of [`PodRelease::sweep`] visits. Freeing them takes a few milliseconds.
-const PODS_PER_SWEEP_MAX: usize = 500;
+/// The maximum number of pods that one call of [`PodRelease::sweep`] visits. Freeing that many pods takes a few
+/// milliseconds.
+const PODS_PER_CALL_MAX: usize = 500;
 
 /// Decides which pods are released.
 #[derive(Debug, Default)]
 pub struct PodRelease {
     /// The most recently changed pods, oldest change first. Each key comes with the cache's revision after the change.
-    recent: VecDeque<(ObjectKey, Revision)>,
-    /// The last pod that the current sweep has visited.
+    recent_changes: VecDeque<(ObjectKey, Revision)>,
+    /// The last pod that the current sweep has visited; `None` between two sweeps. A sweep takes several calls.
     last_visited: Option<ObjectKey>,
 }
 
@@ -31,7 +33,7 @@ pub struct PodRelease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SweepResult {
     /// How many pods were released. Their memory is freed only when all older clones of the cache have been dropped.
-    pub released: usize,
+    pub released_count: usize,
     /// Whether the sweep has reached the last pod.
     pub is_finished: bool,
 }
@@ -43,30 +45,32 @@ impl PodRelease {
     /// Records the changes that the cache has just applied. Releases the pods that are no longer among the most
     /// recently changed.
     pub fn on_changes(&mut self, cache: &mut Cache, changes: &[Change]) {
-        let excess = self.recent.len().saturating_sub(RECENT_CHANGES_MAX);
-        for (key, revision) in self.recent.drain(..excess) {
+        let excess = self.recent_changes.len().saturating_sub(RECENT_CHANGES_MAX);
+        for (key, revision) in self.recent_changes.drain(..excess) {
             release(cache, &key, revision);
         }
         let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
         let pods = pods.map(|change| (change.key.clone(), cache.revision));
-        self.recent.extend(pods);
+        self.recent_changes.extend(pods);
     }
 
     /// Visits the next batch of pods, and releases those that were not read since the previous sweep.
     pub fn sweep(&mut self, cache: &mut Cache) -> SweepResult {
         let pods = cache.pods.clone();
         let last = self.last_visited.take();
-        let next = pods.after(last.as_ref());
-        let next = next.filter(|_| pods.objects.len() > RECENT_CHANGES_MAX);
-        let mut released = 0;
-        for (at, (key, entry)) in next.take(PODS_PER_SWEEP_MAX).enumerate() {
-            released += usize::from(!entry.take_was_read() && release(cache, key, Revision::MAX));
-            if at + 1 == PODS_PER_SWEEP_MAX {
+        let needs_sweep = pods.objects.len() > RECENT_CHANGES_MAX;
+        let unvisited = pods.entries_after(last.as_ref()).filter(|_| needs_sweep);
+        let mut released_count = 0;
+        for (index, (key, entry)) in unvisited.take(PODS_PER_CALL_MAX).enumerate() {
+            if !entry.take_was_read() && release(cache, key, Revision::MAX) {
+                released_count += 1;
+            }
+            if index + 1 == PODS_PER_CALL_MAX {
                 self.last_visited = Some(key.clone());
             }
         }
         SweepResult {
-            released,
+            released_count,
             is_finished: self.last_visited.is_none(),
         }
     }
@@ -76,6 +80,7 @@ impl PodRelease {
 fn release(cache: &mut Cache, key: &ObjectKey, unchanged_since: Revision) -> bool {
     let pods = &mut cache.pods.objects;
     let found = pods.get_key_value(key);
-    let released = found.and_then(|(key, pod)| Some((key.clone(), pod.released(unchanged_since)?)));
-    released.is_some_and(|(key, pod)| pods.insert(key, pod).is_some())
+    let replacement =
+        found.and_then(|(key, pod)| Some((key.clone(), pod.to_released(unchanged_since)?)));
+    replacement.is_some_and(|(key, pod)| pods.insert(key, pod).is_some())
 }

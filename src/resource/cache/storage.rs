@@ -1,7 +1,7 @@
 //! Reads PersistentVolumes and their claims: which claims a pod uses, which volume belongs to a claim, and where that
 //! volume can be used.
 //!
-//! The scheduler, the controllers, the dispatcher and the nodes act on these facts.
+//! The scheduler, the controllers, the nodes and the dispatcher (which sends pods to their nodes) use these helpers.
 //!
 //! A local volume can *move* to another node. The old node saves the volume to the object store, and the new node
 //! restores it from there. The annotations [`LEAVING`], [`SAVED`] and [`RESTORE`] track the steps of a move.
@@ -15,11 +15,11 @@ use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Cache;
-pub use super::pod_claims::{Claimed, claimed, claims_of};
+pub use super::pod_claims::{ClaimReference, claim_reference, claims_of};
 use super::pods::node_name;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::{ObjectKey, selector};
@@ -29,7 +29,7 @@ use crate::resource::{ObjectKey, selector};
 pub const LOCAL_PATH: &str = "rancher.io/local-path";
 /// Annotation of a claim: the node on which to create the volume. It is the node chosen for the claim's first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Annotation of a claim: the provisioner that is to create its volume.
+/// Annotation of a claim: the provisioner that must create its volume.
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// Annotation of a volume: the provisioner that created it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -63,23 +63,23 @@ pub const RESTORE: &str = "kagero.dev/restore";
 /// Annotation of a claim: when its volume was abandoned and replaced by an empty one, in seconds since 1970.
 pub const RECREATED_AT: &str = "kagero.dev/anew";
 /// Annotation set together with [`RESTORE`]: the reclaim policy of the old volume, which a user may have changed.
-pub const RECLAIM: &str = "kagero.dev/reclaim-policy";
+pub const RECLAIM_POLICY: &str = "kagero.dev/reclaim-policy";
 /// Annotation set together with [`RESTORE`]: the node that saved the volume. That node deletes its local copy.
 pub const FORMER_NODE: &str = "kagero.dev/former-node";
 
 /// Parameter of a StorageClass of [`LOCAL_PATH`]: whether the size that a claim requests is enforced.
-pub const SIZE: &str = "kagero.dev/size";
-/// Value of [`SIZE`]: the requested size is a hard limit for the volume. By default, the size is used only to match
-/// claims with volumes.
+pub const SIZE_POLICY: &str = "kagero.dev/size";
+/// Value of [`SIZE_POLICY`]: the requested size is a hard limit of the volume. By default, the size is used only to
+/// match claims with volumes.
 pub const ENFORCED: &str = "enforced";
 
-/// The CSI driver name of volumes on NFS servers. Nodes mount them themselves; the driver need not be installed.
+/// The CSI driver name of volumes on NFS servers. Nodes can mount these volumes even if the driver is not installed.
 pub const NFS_DRIVER: &str = "nfs.csi.k8s.io";
-/// The CSI driver name of volumes on SMB servers. Nodes mount them themselves; the driver need not be installed.
+/// The CSI driver name of volumes on SMB servers. Nodes can mount these volumes even if the driver is not installed.
 pub const SMB_DRIVER: &str = "smb.csi.k8s.io";
 /// A prefix for volume attributes. The leader sends each entry of a volume's login Secret to the node as an attribute
 /// with this prefix.
-pub const LOGIN: &str = "/login/";
+pub const LOGIN_ATTRIBUTE_PREFIX: &str = "/login/";
 
 /// The Secret with which nodes log in to a volume's SMB server.
 pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
@@ -89,7 +89,7 @@ pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
     (source.driver == SMB_DRIVER).then_some(key)
 }
 
-/// The pods that use a claim and are bound to a node. Unbound pods may still have to wait for the claim.
+/// The pods that use a claim and are bound to a node. Pods that name the claim but have no node yet are left out.
 pub fn users<'a>(cache: &'a Cache, claim: &'a ObjectKey) -> impl Iterator<Item = &'a Arc<Pod>> {
     let pods = cache.pods_matching(&claim.namespace, super::PodSummary::has_claims);
     let pods = pods.map(|(_, pod)| pod);
@@ -114,7 +114,7 @@ pub fn volume_phase(volume: &PersistentVolume) -> &str {
         .unwrap_or_default()
 }
 
-/// The name of the claim's volume, set by a client or by the binder.
+/// The name of the claim's volume, set by a client or by the controller that binds claims.
 pub fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     let name = claim.spec.as_ref()?.volume_name.as_deref()?;
     (!name.is_empty()).then_some(name)
@@ -161,9 +161,9 @@ pub fn bound_volume<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Arc<Per
     let claim = cache.get::<PersistentVolumeClaim>(key)?;
     let name = volume_name(claim).filter(|_| phase(claim) == "Bound")?;
     let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name))?;
-    let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let is_not_moving = annotation(&volume.metadata, LEAVING).is_none();
-    (is_not_moving && refers_to_claim(owner, &claim.metadata)).then_some(volume)
+    (is_not_moving && refers_to_claim(claim_ref, &claim.metadata)).then_some(volume)
 }
 
 /// Whether a volume's `claimRef` refers to this claim. A reference without a UID was written by a user, and matches
@@ -201,14 +201,15 @@ pub fn follows_pods(
         return false;
     }
     let parameters = class.and_then(|class| class.parameters.as_ref());
-    let by_class = || parameters?.get(FOLLOW).map(String::as_str);
-    annotation(&claim.metadata, FOLLOW).or_else(by_class) == Some("true")
+    let class_parameter = || parameters?.get(FOLLOW).map(String::as_str);
+    annotation(&claim.metadata, FOLLOW).or_else(class_parameter) == Some("true")
 }
 
 /// The node whose disk holds the volume's folder; `None` if the provisioner [`LOCAL_PATH`] did not create the volume.
 pub fn folder_node(volume: &PersistentVolume) -> Option<&str> {
     let is_local_path = annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PATH);
     let terms = &required_affinity(volume.spec.as_ref()?)?.node_selector_terms;
+    // The provisioner gives the volume a node affinity with a single value: the name of the node.
     let requirement = terms.first()?.match_expressions.as_ref()?.first()?;
     let name = requirement.values.as_ref()?.first()?;
     is_local_path.then_some(name)
@@ -216,8 +217,8 @@ pub fn folder_node(volume: &PersistentVolume) -> Option<&str> {
 
 /// Whether a volume can be used on a node.
 pub fn is_usable_on(volume: &PersistentVolume, node: &Node) -> bool {
-    let terms = volume.spec.as_ref().and_then(required_affinity);
-    terms.is_none_or(|selector| selects(selector, node))
+    let affinity = volume.spec.as_ref().and_then(required_affinity);
+    affinity.is_none_or(|selector| selects(selector, node))
 }
 
 fn required_affinity(spec: &PersistentVolumeSpec) -> Option<&NodeSelector> {
@@ -291,17 +292,19 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
     let (Some(volume_spec), Some(claim_spec)) = (&volume.spec, &claim.spec) else {
         return Some("spec");
     };
-    let class = |name: &Option<String>| name.clone().unwrap_or_default();
-    let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".into());
-    let modes = volume_spec.access_modes.as_deref().unwrap_or_default();
+    let class_or_default = |name: &Option<String>| name.clone().unwrap_or_default();
+    let volume_mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".into());
+    let offered_modes = volume_spec.access_modes.as_deref().unwrap_or_default();
     let mut requested_modes = claim_spec.access_modes.iter().flatten();
-    if class(&volume_spec.storage_class_name) != class(&claim_spec.storage_class_name) {
+    if class_or_default(&volume_spec.storage_class_name)
+        != class_or_default(&claim_spec.storage_class_name)
+    {
         Some("storageClassName does not match")
     } else if capacity(volume_spec) < requested_bytes(claim) {
         Some("requested PV is too small")
-    } else if mode(&volume_spec.volume_mode) != mode(&claim_spec.volume_mode) {
+    } else if volume_mode(&volume_spec.volume_mode) != volume_mode(&claim_spec.volume_mode) {
         Some("incompatible volumeMode")
-    } else if !requested_modes.all(|mode| modes.contains(mode)) {
+    } else if !requested_modes.all(|mode| offered_modes.contains(mode)) {
         Some("incompatible accessMode")
     } else if let Some(selector) = &claim_spec.selector
         && !selector::selects(selector, volume.metadata.labels.as_ref())
@@ -324,7 +327,7 @@ pub fn requested_bytes(claim: &PersistentVolumeClaim) -> u64 {
 }
 
 /// The amount of `storage` in bytes, 0 if there is none.
-pub fn bytes(amounts: Option<&BTreeMap<String, Text>>) -> u64 {
+pub fn bytes(amounts: Option<&BTreeMap<String, QuantityText>>) -> u64 {
     let text = amounts.and_then(|amounts| amounts.get("storage"));
     let quantity = text.and_then(|text| Quantity::parse(&text.0).ok());
     quantity.map_or(0, Quantity::value)

@@ -12,10 +12,11 @@ use super::{Cached, ObjectKey, Owner, owners};
 /// All objects of one kind, indexed by key and owner. Cheap to clone, because clones share all unchanged parts.
 #[derive(Clone, Debug)]
 pub struct Table<T> {
-    /// The indexes share these keys through the `Arc`, so copying a part of an index copies only pointers.
+    /// The objects by key. The indexes below share the `Arc` of each key, so they do not hold copies of the keys.
     pub(super) objects: OrdMap<Arc<ObjectKey>, Entry<T>>,
+    /// Finds objects by the UID of an owner.
     pub(super) by_owner: Index,
-    /// Objects without a managing controller.
+    /// The keys of the objects that have no owner with `controller: true`.
     pub(super) unmanaged: OrdSet<Arc<ObjectKey>>,
 }
 
@@ -36,7 +37,7 @@ impl<T: Cached> Table<T> {
     }
 
     /// The entries after the key `last`; all entries if `last` is `None`.
-    pub(super) fn after<'a>(
+    pub(super) fn entries_after<'a>(
         &'a self,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Entry<T>)> + use<'a, T> {
@@ -66,7 +67,8 @@ impl<T: Cached> Table<T> {
     }
 
     /// Sets or removes an object and updates the indexes. Returns the shared `Arc` of the key, and the previous object.
-    /// An index is written only if it changes, so that it stays shared with clones of the table.
+    /// An index is modified only if necessary, because a modification copies memory that is shared with clones of the
+    /// table.
     pub(super) fn replace(
         &mut self,
         key: ObjectKey,
@@ -80,21 +82,21 @@ impl<T: Cached> Table<T> {
             None => self.objects.remove(&key),
         };
         let old = old.map(|entry| entry.object().clone());
-        let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
-        if before != after {
-            for owner in &before {
-                self.by_owner.unlink(&owner.uid, &key);
+        let (old_owners, new_owners) = (owners(old.as_deref()), owners(new.as_deref()));
+        if old_owners != new_owners {
+            for owner in &old_owners {
+                self.by_owner.remove(&owner.uid, &key);
             }
-            for owner in &after {
-                self.by_owner.link(&owner.uid, &key);
+            for owner in &new_owners {
+                self.by_owner.insert(&owner.uid, &key);
             }
         }
-        let unmanaged = |object: Option<&Arc<T>>, owners: &[Owner]| {
+        let is_unmanaged = |object: Option<&Arc<T>>, owners: &[Owner]| {
             object.is_some() && !owners.iter().any(|owner| owner.controller)
         };
         match (
-            unmanaged(old.as_ref(), &before),
-            unmanaged(new.as_ref(), &after),
+            is_unmanaged(old.as_ref(), &old_owners),
+            is_unmanaged(new.as_ref(), &new_owners),
         ) {
             (false, true) => drop(self.unmanaged.insert(key.clone())),
             (true, false) => drop(self.unmanaged.remove(&key)),

@@ -11,25 +11,25 @@ pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The node is cordoned.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
-/// The node's machine has a termination notice.
+/// The node's machine has a termination notice: the cloud will soon shut it down.
 pub const EVICTING: &str = "kagero.dev/evicting";
 /// The node is short of memory.
 pub const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
-/// The pressure conditions of nodes, each with the taint that it causes.
-pub const PRESSURES: [(&str, &str); 3] = [
+/// Pairs of a node's condition type and the key of the taint that the node gets while the condition is true.
+pub const PRESSURE_TAINTS: [(&str, &str); 3] = [
     ("MemoryPressure", MEMORY_PRESSURE),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
 ];
 /// Keys of the taints that the node life cycle controller manages.
-pub const MANAGED: [&str; 7] = [
+pub const MANAGED_TAINT_KEYS: [&str; 7] = [
     NOT_READY,
     UNREACHABLE,
     UNSCHEDULABLE,
     EVICTING,
-    PRESSURES[0].1,
-    PRESSURES[1].1,
-    PRESSURES[2].1,
+    PRESSURE_TAINTS[0].1,
+    PRESSURE_TAINTS[1].1,
+    PRESSURE_TAINTS[2].1,
 ];
 
 /// A node's taints.
@@ -52,22 +52,24 @@ pub fn tolerations<'a>(pod: &'a Pod, taint: &'a Taint) -> impl Iterator<Item = &
 /// Whether the pod tolerates the taint, even if only for a limited time. As in Kubernetes, every pod that is not
 /// `BestEffort` tolerates memory pressure.
 pub fn tolerates(pod: &Pod, taint: &Taint) -> bool {
-    let class = pod
+    let qos = pod
         .status
         .as_ref()
         .and_then(|status| status.qos_class.as_deref());
-    let has_resources = class.is_some_and(|class| class != "BestEffort");
-    taint.key == MEMORY_PRESSURE && has_resources || tolerations(pod, taint).next().is_some()
+    let has_resources = qos.is_some_and(|qos| qos != "BestEffort");
+    let is_always_tolerated = taint.key == MEMORY_PRESSURE && has_resources;
+    is_always_tolerated || tolerations(pod, taint).next().is_some()
 }
 
 fn matches_taint(toleration: &Toleration, taint: &Taint) -> bool {
     fn non_empty(text: Option<&String>) -> Option<&str> {
         text.map(String::as_str).filter(|text| !text.is_empty())
     }
-    let exists = toleration.operator.as_deref() == Some("Exists");
+    let is_exists_operator = toleration.operator.as_deref() == Some("Exists");
     non_empty(toleration.effect.as_ref()).is_none_or(|effect| effect == taint.effect)
-        && non_empty(toleration.key.as_ref()).map_or(exists, |key| key == taint.key)
-        && (exists || non_empty(toleration.value.as_ref()) == non_empty(taint.value.as_ref()))
+        && non_empty(toleration.key.as_ref()).map_or(is_exists_operator, |key| key == taint.key)
+        && (is_exists_operator
+            || non_empty(toleration.value.as_ref()) == non_empty(taint.value.as_ref()))
 }
 
 #[cfg(test)]
@@ -81,7 +83,7 @@ mod tests {
         let taint: Taint =
             serde_json::from_value(json!({"key": "a", "value": "1", "effect": "NoSchedule"}))
                 .unwrap();
-        let table = [
+        let cases = [
             (json!({"operator": "Exists"}), true),
             (json!({"key": "a", "operator": "Exists"}), true),
             (json!({"key": "b", "operator": "Exists"}), false),
@@ -98,7 +100,7 @@ mod tests {
             ),
             (json!({"value": "1"}), false),
         ];
-        for (toleration, expected) in table {
+        for (toleration, expected) in cases {
             let pod =
                 json!({"metadata": {}, "spec": {"containers": [], "tolerations": [toleration]}});
             let pod: Pod = serde_json::from_value(pod).unwrap();

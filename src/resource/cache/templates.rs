@@ -13,7 +13,7 @@ use crate::resource::schema::json;
 /// The label that the Deployment controller adds to ReplicaSets and their pods. Each ReplicaSet has its own value.
 pub const HASH_LABEL: &str = "pod-template-hash";
 
-/// Whether two templates produce equal pods. Ignores metadata that is not copied to pods.
+/// Whether two templates produce equal pods. Ignores [`HASH_LABEL`], and metadata that is not copied to pods.
 pub fn are_equivalent(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
     one.spec == other.spec
         && labels(one).eq(labels(other))
@@ -21,7 +21,8 @@ pub fn are_equivalent(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
         && finalizers(one).eq(finalizers(other))
 }
 
-/// A hash that is equal for templates that produce equal pods. Another process may compute a different hash.
+/// A hash that is the same for equivalent templates. It is valid only in this process, because another process may
+/// compute a different hash.
 pub fn fingerprint(template: &PodTemplateSpec) -> u64 {
     let mut hasher = DefaultHasher::new();
     labels(template).for_each(|label| label.hash(&mut hasher));
@@ -31,6 +32,7 @@ pub fn fingerprint(template: &PodTemplateSpec) -> u64 {
     hasher.finish()
 }
 
+/// The template's labels without [`HASH_LABEL`].
 fn labels(template: &PodTemplateSpec) -> impl Iterator<Item = (&String, &String)> {
     let labels = template.metadata.as_ref().and_then(|m| m.labels.as_ref());
     let labels = labels.into_iter().flat_map(BTreeMap::iter);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
+/// Stores an object, or deletes the key if `object` is `None`. Returns the resulting events.
 fn write(store: &mut Store, key: &str, object: Option<Value>) -> Vec<Event> {
     let key = key.to_owned();
     let operation = match object {
@@ -19,6 +20,7 @@ fn write(store: &mut Store, key: &str, object: Option<Value>) -> Vec<Event> {
     };
     let id = ProposalId {
         origin: 1,
+        // The store keeps one outcome for each proposal, so this sequence number has not been used yet.
         sequence: store.usage().outcomes as u64 + 1,
     };
     let transaction = Transaction {
@@ -35,7 +37,7 @@ fn write(store: &mut Store, key: &str, object: Option<Value>) -> Vec<Event> {
 
 /// A random pod. It is bound to one of three nodes, or unbound. It has one of three owners, or no owner. The owner is
 /// the pod's controller in half of the cases.
-fn pod(random: &mut StdRng, name: &str) -> Value {
+fn random_pod(random: &mut StdRng, name: &str) -> Value {
     let mut pod = json!({ "metadata": { "name": name }, "spec": { "containers": [] } });
     match random.random_range(0..4) {
         0 => {}
@@ -55,7 +57,7 @@ fn pod(random: &mut StdRng, name: &str) -> Value {
 
 /// The results of all queries, as text.
 fn query_all(cache: &Cache) -> Vec<String> {
-    fn names<'a>(
+    fn describe<'a>(
         query_name: &str,
         objects: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)>,
     ) -> String {
@@ -65,13 +67,22 @@ fn query_all(cache: &Cache) -> Vec<String> {
     }
     let mut lines = vec![
         format!("revision {}", cache.revision()),
-        names("all", cache.list()),
+        describe("all", cache.list()),
     ];
-    for at in 0..4 {
-        lines.push(names("node", cache.pods_on(&format!("n{at}"))));
-        lines.push(names("owner", cache.dependents_of(&format!("uid-{at}"))));
-        lines.push(names("namespace", cache.in_namespace(&format!("ns{at}"))));
-        lines.push(names("unmanaged", cache.unmanaged_in(&format!("ns{at}"))));
+    for number in 0..4 {
+        lines.push(describe("node", cache.pods_on(&format!("n{number}"))));
+        lines.push(describe(
+            "owner",
+            cache.dependents_of(&format!("uid-{number}")),
+        ));
+        lines.push(describe(
+            "namespace",
+            cache.in_namespace(&format!("ns{number}")),
+        ));
+        lines.push(describe(
+            "unmanaged",
+            cache.unmanaged_in(&format!("ns{number}")),
+        ));
     }
     lines
 }
@@ -81,23 +92,25 @@ fn the_cache_equals_a_fresh_fill_and_clones_never_change() {
     let mut random = StdRng::seed_from_u64(1);
     let mut store = Store::new();
     let mut cache = Cache::default();
-    let mut before = query_all(&cache);
+    let mut last_results = query_all(&cache);
     for step in 0..2_000 {
         let name = format!("p{}", random.random_range(0..60));
         let key = format!("pods/ns{}/{name}", random.random_range(0..3));
-        let object = random.random_bool(0.7).then(|| pod(&mut random, &name));
+        let object = random
+            .random_bool(0.7)
+            .then(|| random_pod(&mut random, &name));
         let events = write(&mut store, &key, object);
         let clone = cache.clone();
         let (changes, unreadable) = cache.apply(&events);
         assert_eq!((changes.len(), unreadable.len()), (events.len(), 0));
-        assert_eq!(query_all(&clone), before);
-        before = query_all(&cache);
+        assert_eq!(query_all(&clone), last_results);
+        last_results = query_all(&cache);
         // Checking every few steps is enough, because an error stays in the cache for several changes.
         if step % 8 == 0 {
-            assert_eq!(before, query_all(&Cache::fill(&store.view()).0));
+            assert_eq!(last_results, query_all(&Cache::fill(&store.view()).0));
         }
     }
-    assert_eq!(before, query_all(&Cache::fill(&store.view()).0));
+    assert_eq!(last_results, query_all(&Cache::fill(&store.view()).0));
     assert!(
         cache.list::<Pod>().count() > 60,
         "the test should leave more than 60 pods to compare"
@@ -125,16 +138,16 @@ fn clones_share_their_objects() {
 }
 
 #[test]
-fn a_change_names_owners_before_and_after() {
+fn a_change_lists_both_the_old_and_the_new_owner() {
     let mut store = Store::new();
-    let owned = |uid: &str| {
+    let pod_owned_by = |uid: &str| {
         Some(json!({ "metadata": { "name": "a", "ownerReferences": [
             { "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "rs", "uid": uid, "controller": true },
         ] }, "spec": { "containers": [] } }))
     };
-    write(&mut store, "pods/default/a", owned("u1"));
+    write(&mut store, "pods/default/a", pod_owned_by("u1"));
     let (mut cache, _) = Cache::fill(&store.view());
-    let (changes, _) = cache.apply(&write(&mut store, "pods/default/a", owned("u2")));
+    let (changes, _) = cache.apply(&write(&mut store, "pods/default/a", pod_owned_by("u2")));
     let uids: Vec<_> = changes[0]
         .owners
         .iter()
@@ -182,21 +195,23 @@ fn unreadable_objects_are_left_out_and_returned() {
 fn a_cache_filled_while_the_store_changes_equals_a_fresh_fill() {
     let mut random = StdRng::seed_from_u64(2);
     let mut store = Store::new();
-    let mut change = |store: &mut Store| {
+    let mut write_random_pod = |store: &mut Store| {
         let name = format!("p{}", random.random_range(0..400));
         let key = format!("pods/ns{}/{name}", random.random_range(0..3));
-        let object = random.random_bool(0.7).then(|| pod(&mut random, &name));
+        let object = random
+            .random_bool(0.7)
+            .then(|| random_pod(&mut random, &name));
         write(store, &key, object)
     };
     for _ in 0..2_000 {
-        change(&mut store);
+        write_random_pod(&mut store);
     }
     let (mut filling, mut pieces) = (Filling::default(), 0);
     let cache = loop {
         filling.read_piece(&store.view());
         pieces += 1;
         for _ in 0..50 {
-            let events = change(&mut store);
+            let events = write_random_pod(&mut store);
             filling.apply_events(&store.view(), &events);
         }
         if let Some(cache) = filling.complete_cache() {
@@ -236,15 +251,16 @@ fn filling_reads_each_large_value_in_a_separate_piece() {
 /// Creates the pods `p0000`, `p0001` and so on, each in its own transaction. The label `even` says whether the pod's
 /// number is even.
 fn create_pods(count: usize, store: &mut Store, cache: &mut Cache, release: &mut PodRelease) {
-    for at in 0..count {
-        let labels = json!({ "even": (at % 2 == 0).to_string() });
+    for number in 0..count {
+        let labels = json!({ "even": (number % 2 == 0).to_string() });
         let spec = json!({ "nodeName": "n1", "containers": [] });
         let pod = json!({ "metadata": { "labels": labels }, "spec": spec });
-        let (changes, _) = cache.apply(&write(store, &format!("pods/ns0/p{at:04}"), Some(pod)));
+        let (changes, _) = cache.apply(&write(store, &format!("pods/ns0/p{number:04}"), Some(pod)));
         release.on_changes(cache, &changes);
     }
 }
 
+/// Runs one complete sweep, which releases the pods that were not read since the previous sweep.
 fn sweep_all(cache: &mut Cache, release: &mut PodRelease) {
     while !release.sweep(cache).is_finished {}
 }
@@ -254,6 +270,7 @@ fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
     let (mut store, mut cache, mut release) =
         (Store::new(), Cache::default(), PodRelease::default());
     create_pods(2_000, &mut store, &mut cache, &mut release);
+    // `PodRelease` keeps 500 recently changed pods decoded, plus the pod of the latest change.
     assert_eq!(
         cache.decoded_pod_count(),
         501,
@@ -292,12 +309,12 @@ fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
         );
     }
 
-    let fresh = Cache::fill(&store.view()).0;
-    assert!(cache.list::<Pod>().eq(fresh.list::<Pod>()));
+    let fresh_cache = Cache::fill(&store.view()).0;
+    assert!(cache.list::<Pod>().eq(fresh_cache.list::<Pod>()));
 }
 
 #[test]
-fn a_released_pod_leaves_the_indexes_when_it_is_deleted() {
+fn deleting_a_released_pod_removes_it_from_the_indexes() {
     let (mut store, mut cache, mut release) =
         (Store::new(), Cache::default(), PodRelease::default());
     create_pods(600, &mut store, &mut cache, &mut release);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The resource usage of a container or a machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Used {
+pub struct ResourceUsage {
     /// The CPU time used per second, in nanoseconds. A value of 1,000,000,000 means one fully used CPU.
     pub cpu_nanos: u64,
     /// The memory in use, in bytes.
@@ -24,9 +24,9 @@ pub struct NodeUsage {
     /// The length of the interval over which the CPU time was measured, in milliseconds.
     pub window_ms: u64,
     /// The usage of the whole machine; `None` if the node does not report it.
-    pub machine: Option<Used>,
+    pub machine: Option<ResourceUsage>,
     /// The usage of each container, by pod UID and container name.
-    pub pods: BTreeMap<String, BTreeMap<String, Used>>,
+    pub pods: BTreeMap<String, BTreeMap<String, ResourceUsage>>,
 }
 
 /// The last report of each node, by node name. Cheap to clone.

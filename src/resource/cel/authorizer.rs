@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::rights::{Principal, Resource, Rights};
+use super::rights::{AuthzValue, Principal, Resource};
 use super::steps::Steps;
 use super::text::Text;
 use super::value::Val;
@@ -18,11 +18,11 @@ use crate::resource::request::names;
 /// The cost in evaluation steps of one permission check. A check takes up to a millisecond if hundreds of role bindings
 /// apply to the user.
 const CHECK_STEPS: usize = 20_000;
-/// The cost of creating one [`Rights`] value, based on its size in memory.
+/// The cost in evaluation steps of creating one [`AuthzValue`], based on its size in memory.
 const VALUE_STEPS: usize = 32;
 
-/// The names of the library's functions. All of them are called as methods.
-pub(super) const NAMES: [&str; 14] = [
+/// The names of the functions in the library `authz`. All of them are called as methods.
+pub(super) const METHOD_NAMES: [&str; 14] = [
     "allowed",
     "check",
     "error",
@@ -39,23 +39,26 @@ pub(super) const NAMES: [&str; 14] = [
     "subresource",
 ];
 
-/// The variable `authorizer`. `request` has the fields of an `AdmissionRequest`.
-pub fn authorizer<'a>(rules: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {
+/// Creates the value of the variable `authorizer`. `rbac` decides the permission checks. `request` has the fields of an
+/// `AdmissionRequest`.
+pub fn authorizer<'a>(rbac: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {
     let sender = Principal {
-        rules,
-        account: None,
+        rbac,
+        service_account_user: None,
     };
-    Val::Rights(Rc::new(Rights::Authorizer(sender, Some(request))))
+    Val::AuthzValue(Rc::new(AuthzValue::Authorizer(sender, Some(request))))
 }
 
 impl Principal<'_> {
+    /// The reason why the access is allowed; `None` if it is denied.
     fn check(&self, access: &Access<'_>) -> Option<String> {
-        let user = self.account.as_deref().unwrap_or(self.rules.sender());
-        self.rules.decide(user, access)
+        let service_account = self.service_account_user.as_deref();
+        let user = service_account.unwrap_or(self.rbac.sender());
+        self.rbac.reason_if_allowed(user, access)
     }
 }
 
-impl<'a> Rights<'a> {
+impl<'a> AuthzValue<'a> {
     /// Calls the method `name`; `None` if no such method exists for this value and these argument types.
     pub(super) fn call(
         &self,
@@ -85,11 +88,12 @@ impl<'a> Rights<'a> {
         if let Err(why) = steps.spend(cost) {
             return Some(Err(why));
         }
-        let rights = self.call_builder(name, &texts?)?;
-        Some(rights.map(|rights| Val::Rights(Rc::new(rights))))
+        let result = self.call_with_texts(name, &texts?)?;
+        Some(result.map(|value| Val::AuthzValue(Rc::new(value))))
     }
 
-    fn call_builder(&self, name: &str, texts: &[Text<'a>]) -> Option<Result<Self, String>> {
+    /// Calls a method that takes only strings and returns the next value of the chain, such as `group` or `check`.
+    fn call_with_texts(&self, name: &str, texts: &[Text<'a>]) -> Option<Result<Self, String>> {
         let empty_error = || Some(Err(format!("{name} must not be empty")));
         Some(Ok(match (self, name, texts) {
             (Self::Authorizer(..), "path", [text]) | (Self::Group(..), "resource", [text])
@@ -147,11 +151,13 @@ impl<'a> Rights<'a> {
     }
 }
 
+/// Implements `authorizer.serviceAccount(namespace, name)`.
 fn service_account<'a>(
     principal: &Principal<'a>,
     namespace: &str,
     name: &str,
-) -> Result<Rights<'a>, String> {
+) -> Result<AuthzValue<'a>, String> {
+    // The functions in `names` return `Some` error for an invalid name.
     if names::dns_subdomain(name).is_some() {
         return Err("Invalid service account name".to_owned());
     }
@@ -159,10 +165,10 @@ fn service_account<'a>(
         return Err("Invalid service account namespace".to_owned());
     }
     let account = Principal {
-        account: Some(Rc::new(User::service_account(namespace, name))),
+        service_account_user: Some(Rc::new(User::service_account(namespace, name))),
         ..principal.clone()
     };
-    Ok(Rights::Authorizer(account, None))
+    Ok(AuthzValue::Authorizer(account, None))
 }
 
 #[cfg(test)]
@@ -177,17 +183,17 @@ mod tests {
 
     fn run(sender: User, text: &str) -> Result<String, String> {
         let view = View::default();
-        let rules = Authorizer::new(&view, sender);
+        let rbac = Authorizer::new(&view, sender);
         let request = json!({"requestResource": {"group": "apps", "resource": "deployments"}, "namespace": "x", "name": "a"});
         let program = Program::parse_standalone(text).unwrap();
-        let variables = BTreeMap::from([("authorizer", authorizer(&rules, &request))]);
+        let variables = BTreeMap::from([("authorizer", authorizer(&rbac, &request))]);
         let value = program.run(variables, &mut 200_000)?;
         Ok(format!("{value:?}"))
     }
 
     #[test]
     fn rules_check_the_permissions_of_the_sender() {
-        let master = || User::new("root", &["system:masters"]);
+        let admin = || User::new("root", &["system:masters"]);
         for text in [
             "authorizer.group('').resource('pods').namespace('x').check('create').allowed()",
             "authorizer.path('/healthz').check('get').reason().contains('everything')",
@@ -196,7 +202,7 @@ mod tests {
             "!authorizer.serviceAccount('x', 'robot').group('apps').resource('deployments').check('update').allowed()",
             "!authorizer.path('/').check('get').errored() && authorizer.path('/').check('get').error() == ''",
         ] {
-            assert_eq!(run(master(), text), Ok("Bool(true)".to_owned()), "{text}");
+            assert_eq!(run(admin(), text), Ok("Bool(true)".to_owned()), "{text}");
         }
         let denied = run(
             User::default(),

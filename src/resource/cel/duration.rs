@@ -3,7 +3,8 @@
 use jiff::SignedDuration;
 
 /// Parses a duration such as `1h30m`, `-1.5s` or `300ms`; `None` if the text is invalid.
-pub(in crate::resource) fn duration(text: &str) -> Option<SignedDuration> {
+pub(in crate::resource) fn parse_duration(text: &str) -> Option<SignedDuration> {
+    // Each unit with its length in nanoseconds. Go accepts both the micro sign and the Greek letter mu.
     const UNITS: [(&str, f64); 8] = [
         ("ns", 1.0),
         ("us", 1e3),
@@ -24,18 +25,19 @@ pub(in crate::resource) fn duration(text: &str) -> Option<SignedDuration> {
         return None;
     }
     while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..end].parse().ok()?;
-        let unit = &rest[end..];
-        let (name, factor) = UNITS.into_iter().find(|(name, _)| {
-            let after = unit.strip_prefix(name);
+        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let number: f64 = rest[..number_end].parse().ok()?;
+        let unit_and_rest = &rest[number_end..];
+        let (name, unit_nanos) = UNITS.into_iter().find(|(name, _)| {
+            let after = unit_and_rest.strip_prefix(name);
             after.is_some_and(|after| {
                 after.is_empty() || after.starts_with(|c: char| c.is_ascii_digit())
             })
         })?;
-        nanos += number * factor;
-        rest = &unit[name.len()..];
+        nanos += number * unit_nanos;
+        rest = &unit_and_rest[name.len()..];
     }
     let nanos = if is_negative { -nanos } else { nanos };
-    (nanos.abs() < 9.2e18).then(|| SignedDuration::from_nanos(nanos as i64))
+    let fits_i64 = nanos.abs() < 9.2e18;
+    fits_i64.then(|| SignedDuration::from_nanos(nanos as i64))
 }

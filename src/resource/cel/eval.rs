@@ -6,14 +6,14 @@ use std::rc::Rc;
 
 use super::functions;
 use super::parse::{Expression, Loop, LoopKind, Operator};
-use super::steps::Steps;
+use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use super::value::{Val, no_overload};
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 
 /// The names of types, which may be used like variables.
-pub(super) const TYPES: [&str; 12] = [
+pub(super) const TYPE_NAMES: [&str; 12] = [
     "bool",
     "int",
     "uint",
@@ -51,19 +51,19 @@ impl<'a, 's> Scope<'a, 's> {
                 let items: Result<Vec<_>, _> = items.iter().map(|item| self.eval(item)).collect();
                 items.map(Val::list)
             }
-            Expression::Map(entries) => self.map(entries),
+            Expression::Map(entries) => self.eval_map(entries),
             Expression::Field {
                 target,
                 field,
                 optional,
             } => {
                 let target = self.eval(target)?;
-                self.charge_lookup(&target)?;
+                self.spend_on_lookup(&target)?;
                 field_of(&target, field, *optional)
             }
             Expression::Has { target, field } => {
                 let target = self.eval(target)?;
-                self.charge_lookup(&target)?;
+                self.spend_on_lookup(&target)?;
                 Ok(Val::Bool(target.field(field).is_some()))
             }
             Expression::Item {
@@ -72,30 +72,30 @@ impl<'a, 's> Scope<'a, 's> {
                 optional,
             } => {
                 let (target, index) = (self.eval(target)?, self.eval(index)?);
-                self.charge_lookup(&target)?;
+                self.spend_on_lookup(&target)?;
                 item_of(&target, &index, *optional)
             }
             Expression::Not(inner) => Ok(Val::Bool(!self.eval_bool(inner)?)),
             Expression::Negative(inner) => negate(&self.eval(inner)?),
             Expression::And(a, b) => self.eval_logical(a, b, false),
             Expression::Or(a, b) => self.eval_logical(a, b, true),
-            Expression::Conditional(all) => {
-                let [condition, yes, no] = &**all;
+            Expression::Conditional(operands) => {
+                let [condition, yes, no] = &**operands;
                 let chosen = if self.eval_bool(condition)? { yes } else { no };
                 self.eval(chosen)
             }
             Expression::Binary(operator, a, b) => {
                 let (a, b) = (self.eval(a)?, self.eval(b)?);
-                self.binary(*operator, &a, &b)
+                self.apply_operator(*operator, &a, &b)
             }
             Expression::Matches(target, pattern) => match self.eval(target)? {
                 Val::Text(text) => {
-                    self.steps.spend(pattern.max_steps(&text) / 16)?;
+                    self.steps.spend_on_regex(pattern.max_steps(&text))?;
                     Ok(Val::Bool(pattern.matches(&text)))
                 }
                 other => Err(no_overload("matches", &[&other])),
             },
-            Expression::Call { name, arguments } => self.call(name, arguments),
+            Expression::Call { name, arguments } => self.eval_call(name, arguments),
             Expression::Loop(inner) => self.eval_loop(inner),
             Expression::Bind { name, value, body } => {
                 let value = self.eval(value)?;
@@ -109,23 +109,23 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    fn map(&mut self, entries: &'a [(Expression, Expression)]) -> EvalResult<'a> {
+    fn eval_map(&mut self, entries: &'a [(Expression, Expression)]) -> EvalResult<'a> {
         self.steps.spend_on_items(entries.len())?;
-        let mut evaluated: Vec<(Val<'a>, Val<'a>)> = Vec::with_capacity(entries.len());
+        let mut map: Vec<(Val<'a>, Val<'a>)> = Vec::with_capacity(entries.len());
         for (key, value) in entries {
             let (key, value) = (self.eval(key)?, self.eval(value)?);
-            let weight = self.steps.weight(&key);
-            self.steps
-                .spend(evaluated.len().saturating_mul(weight) / 8)?;
-            if evaluated.iter().any(|(known, _)| known.equals(&key)) {
+            // The new key is compared with all earlier keys.
+            let comparisons = map.len().saturating_mul(self.steps.weight(&key));
+            self.steps.spend(comparisons / COMPARISONS_PER_STEP)?;
+            if map.iter().any(|(earlier, _)| earlier.equals(&key)) {
                 return Err("duplicate key in a map".to_owned());
             }
-            evaluated.push((key, value));
+            map.push((key, value));
         }
-        Ok(Val::Entries(Rc::new(evaluated)))
+        Ok(Val::Map(Rc::new(map)))
     }
 
-    fn call(&mut self, name: &str, arguments: &'a [Expression]) -> EvalResult<'a> {
+    fn eval_call(&mut self, name: &str, arguments: &'a [Expression]) -> EvalResult<'a> {
         let arguments = arguments.iter().map(|item| self.eval(item));
         let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
         for argument in &arguments {
@@ -136,9 +136,9 @@ impl<'a, 's> Scope<'a, 's> {
     }
 
     /// Spends steps for a look-up in a map that the expression built, because such a map is searched linearly.
-    fn charge_lookup(&mut self, target: &Val<'a>) -> Result<(), String> {
+    fn spend_on_lookup(&mut self, target: &Val<'a>) -> Result<(), String> {
         match target {
-            Val::Entries(entries) => self.steps.spend(entries.len() / 8),
+            Val::Map(entries) => self.steps.spend(entries.len() / COMPARISONS_PER_STEP),
             _ => Ok(()),
         }
     }
@@ -158,14 +158,14 @@ impl<'a, 's> Scope<'a, 's> {
     }
 
     fn variable(&self, name: &str) -> EvalResult<'a> {
-        let known = self.variables.get(name).cloned();
+        let value = self.variables.get(name).cloned();
         let as_type = || {
-            TYPES
+            TYPE_NAMES
                 .into_iter()
-                .find(|known| *known == name)
+                .find(|type_name| *type_name == name)
                 .map(Val::Type)
         };
-        known
+        value
             .or_else(as_type)
             .ok_or_else(|| format!("undeclared reference to '{name}'"))
     }
@@ -196,26 +196,28 @@ impl<'a, 's> Scope<'a, 's> {
         first.map(Val::Bool)
     }
 
+    /// Runs `body` while the variable `name` has this value. Afterwards, restores the variable that `name` has hidden.
     fn with_variable(
         &mut self,
         name: &'a str,
         value: Val<'a>,
-        then: impl FnOnce(&mut Self) -> EvalResult<'a>,
+        body: impl FnOnce(&mut Self) -> EvalResult<'a>,
     ) -> EvalResult<'a> {
-        let before = self.variables.insert(name, value);
-        let result = then(self);
-        match before {
-            Some(before) => self.variables.insert(name, before),
+        let shadowed = self.variables.insert(name, value);
+        let result = body(self);
+        match shadowed {
+            Some(shadowed) => self.variables.insert(name, shadowed),
             None => self.variables.remove(name),
         };
         result
     }
 
-    fn binary(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
+    fn apply_operator(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
-        let weights = (self.steps.weight(a), self.steps.weight(b));
-        self.steps.spend(weights.0.min(weights.1))?;
-        let ordered = |predicate: fn(Ordering) -> bool| {
+        let (a_weight, b_weight) = (self.steps.weight(a), self.steps.weight(b));
+        // A comparison stops at the end of the smaller operand.
+        self.steps.spend(a_weight.min(b_weight))?;
+        let compare = |predicate: fn(Ordering) -> bool| {
             let order = a
                 .order(b)
                 .ok_or_else(|| no_overload("a comparison", &[a, b]));
@@ -224,12 +226,12 @@ impl<'a, 's> Scope<'a, 's> {
         match operator {
             Equal => Ok(Val::Bool(a.equals(b))),
             NotEqual => Ok(Val::Bool(!a.equals(b))),
-            Less => ordered(Ordering::is_lt),
-            LessOrEqual => ordered(Ordering::is_le),
-            Greater => ordered(Ordering::is_gt),
-            GreaterOrEqual => ordered(Ordering::is_ge),
+            Less => compare(Ordering::is_lt),
+            LessOrEqual => compare(Ordering::is_le),
+            Greater => compare(Ordering::is_gt),
+            GreaterOrEqual => compare(Ordering::is_ge),
             In => {
-                self.steps.spend(weights.1)?;
+                self.steps.spend(b_weight)?;
                 if let Some(items) = b.items() {
                     return Ok(Val::Bool(items.iter().any(|item| item.equals(a))));
                 }
@@ -278,7 +280,7 @@ impl<'a, 's> Scope<'a, 's> {
             _ => return Err(no_overload("a macro", &[&collection])),
         };
         self.steps.spend_on_items(pairs.len())?;
-        let (mut results, mut count, mut last_error) = (Vec::new(), 0, None);
+        let (mut results, mut match_count, mut last_error) = (Vec::new(), 0, None);
         for (key, item) in pairs {
             let outcome = self.eval_body(loop_macro, key, &item);
             match (loop_macro.kind, outcome) {
@@ -286,11 +288,11 @@ impl<'a, 's> Scope<'a, 's> {
                 (LoopKind::Filter, Ok(Some(Val::Bool(true)))) => results.push(item),
                 (LoopKind::All, Ok(Some(Val::Bool(false)))) => return Ok(Val::Bool(false)),
                 (LoopKind::Exists, Ok(Some(Val::Bool(true)))) => return Ok(Val::Bool(true)),
-                (LoopKind::ExistsOne, Ok(Some(Val::Bool(true)))) => count += 1,
+                (LoopKind::ExistsOne, Ok(Some(Val::Bool(true)))) => match_count += 1,
                 (_, Ok(Some(Val::Bool(_)))) => {}
                 (_, Ok(_)) => return Err("a macro needs a condition".to_owned()),
                 // As with `&&` and `||`, the error is ignored if a later item decides the result.
-                (LoopKind::All | LoopKind::Exists, Err(why)) if self.steps.left() > 0 => {
+                (LoopKind::All | LoopKind::Exists, Err(why)) if self.steps.remaining() > 0 => {
                     last_error = Some(why);
                 }
                 (_, Err(why)) => return Err(why),
@@ -302,7 +304,7 @@ impl<'a, 's> Scope<'a, 's> {
         Ok(match loop_macro.kind {
             LoopKind::All => Val::Bool(true),
             LoopKind::Exists => Val::Bool(false),
-            LoopKind::ExistsOne => Val::Bool(count == 1),
+            LoopKind::ExistsOne => Val::Bool(match_count == 1),
             LoopKind::Filter | LoopKind::Map | LoopKind::OptMap => Val::list(results),
         })
     }
@@ -314,12 +316,12 @@ impl<'a, 's> Scope<'a, 's> {
         key: Val<'a>,
         item: &Val<'a>,
     ) -> Result<Option<Val<'a>>, String> {
-        let mut skipped = false;
+        let mut is_skipped = false;
         let body = |scope: &mut Self| {
             if let Some(condition) = &loop_macro.condition
                 && !scope.eval_bool(condition)?
             {
-                skipped = true;
+                is_skipped = true;
                 return Ok(Val::Null);
             }
             scope.eval(&loop_macro.body)
@@ -330,22 +332,24 @@ impl<'a, 's> Scope<'a, 's> {
             }),
             None => self.with_variable(&loop_macro.item, item.clone(), body),
         };
-        value.map(|value| (!skipped).then_some(value))
+        value.map(|value| (!is_skipped).then_some(value))
     }
 }
 
+/// Evaluates `target.field`, or `target.?field` if `optional` is true. A field of an optional value is optional too.
 fn field_of<'a>(target: &Val<'a>, field: &str, optional: bool) -> EvalResult<'a> {
     if let Val::Optional(None) = target {
         return Ok(Val::Optional(None));
     }
-    let is_chained = matches!(target, Val::Optional(_));
+    let is_target_optional = matches!(target, Val::Optional(_));
     let found = target.field(field);
-    if optional || is_chained {
+    if optional || is_target_optional {
         return Ok(Val::Optional(found.map(Rc::new)));
     }
     found.ok_or_else(|| format!("no such key: {field}"))
 }
 
+/// Evaluates `target[index]`, or `target[?index]` if `optional` is true. An item of an optional value is optional too.
 fn item_of<'a>(target: &Val<'a>, index: &Val<'a>, optional: bool) -> EvalResult<'a> {
     if let Val::Optional(inner) = target {
         return match inner {

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use jiff::Timestamp;
 
 use super::authorizer;
-use super::duration::duration;
+use super::duration::parse_duration;
 use super::steps::Steps;
 use super::value::{Val, no_overload};
 use crate::resource::custom::pattern::Patterns;
@@ -112,36 +112,38 @@ const NAMES: &[&str] = &[
 ];
 
 pub(super) fn exists(name: &str) -> bool {
-    NAMES.contains(&name) || authorizer::NAMES.contains(&name)
+    NAMES.contains(&name) || authorizer::METHOD_NAMES.contains(&name)
 }
 
 /// Calls a function. The caller has already spent the steps for the arguments, but not the steps for the result.
+///
+/// Each `call_on_…` helper returns `None` if it has no function with this name for these argument types.
 pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>) -> EvalResult<'a> {
-    charge_in_advance(name, arguments, steps)?;
+    spend_in_advance(name, arguments, steps)?;
     let result = match arguments {
         [] => (name == "optional.none").then_some(Ok(Val::Optional(None))),
         [Val::Text(text), rest @ ..] => {
             call_on_text(name, text, rest, steps).or_else(|| call_on_time_string(name, text, rest))
         }
-        [Val::Rights(rights), rest @ ..] => rights.call(name, rest, steps),
+        [Val::AuthzValue(authz), rest @ ..] => authz.call(name, rest, steps),
         [target, rest @ ..] => {
-            call_on_list(name, target, rest).or_else(|| call_on_object(name, target, rest))
+            call_on_list(name, target, rest).or_else(|| call_on_other(name, target, rest))
         }
     };
     let result = result.or_else(|| call_on_any(name, arguments));
     result.unwrap_or_else(|| Err(no_overload(name, &arguments.iter().collect::<Vec<_>>())))
 }
 
-/// Calls a time function on a string, because objects store `date-time` and `duration` fields as strings.
+/// Calls a time function on a string, because Kubernetes objects store `date-time` and `duration` fields as strings.
 fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
     let time = text.parse().ok().map(Val::Time);
-    let time = time.or_else(|| duration(text).map(Val::Duration))?;
-    call_on_object(name, &time, rest)
+    let time = time.or_else(|| parse_duration(text).map(Val::Duration))?;
+    call_on_other(name, &time, rest)
 }
 
 /// Spends extra steps before an expensive call. A call is expensive if its result is larger than its arguments, or if
 /// its running time is more than linear.
-fn charge_in_advance(
+fn spend_in_advance(
     name: &str,
     arguments: &[Val<'_>],
     steps: &mut Steps<'_>,
@@ -163,13 +165,14 @@ fn charge_in_advance(
             steps.spend_on_text(steps.weight(values).saturating_mul(32) + text.len())
         }
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
-            let pairs = b.size().unwrap_or_default();
-            steps.spend(pairs.saturating_mul(steps.weight(a)))
+            let item_count = b.size().unwrap_or_default();
+            steps.spend(item_count.saturating_mul(steps.weight(a)))
         }
         _ => Ok(()),
     }
 }
 
+/// The result of `indexOf` or `lastIndexOf`: the index, or -1 if nothing was found.
 fn index_value<'a>(index: Option<usize>) -> Val<'a> {
     Val::Int(index.map_or(-1, |index| index as i64))
 }
@@ -205,6 +208,7 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<EvalResult<'a>> 
             Val::Uint(number) => i64::try_from(*number)
                 .map(Val::Int)
                 .map_err(|_| "integer overflow".to_owned()),
+            // 9.2e18 is a little less than `i64::MAX`.
             Val::Double(number) if number.abs() < 9.2e18 => Ok(Val::Int(*number as i64)),
             Val::Time(time) => Ok(Val::Int(time.as_second())),
             _ => type_error(),
@@ -219,6 +223,7 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<EvalResult<'a>> 
         "double" => first
             .double()
             .map_or_else(type_error, |number| Ok(Val::Double(number))),
+        // Strings were parsed before this function was called. Any other argument is returned unchanged.
         "duration" | "timestamp" | "quantity" | "ip" | "cidr" | "url" if arguments.len() == 1 => {
             Ok(first.clone())
         }
@@ -230,19 +235,19 @@ fn min_or_max<'a>(all: &[Val<'a>], greatest: bool) -> Option<Val<'a>> {
     let mut best = all.first()?.clone();
     for value in &all[1..] {
         let order = value.order(&best)?;
-        if order
-            == if greatest {
-                Ordering::Greater
-            } else {
-                Ordering::Less
-            }
-        {
+        let is_better = if greatest {
+            order.is_gt()
+        } else {
+            order.is_lt()
+        };
+        if is_better {
             best = value.clone();
         }
     }
     Some(best)
 }
 
+/// Converts a value as CEL's function `string` does; `None` for a string, and for values without a text form.
 fn text_of(value: &Val<'_>) -> Option<String> {
     Some(match value {
         Val::Bool(value) => value.to_string(),
@@ -252,8 +257,8 @@ fn text_of(value: &Val<'_>) -> Option<String> {
         Val::Bytes(bytes) => String::from_utf8(bytes.to_vec()).ok()?,
         Val::Time(time) => time.to_string(),
         Val::Duration(duration) => format!("{}s", duration.as_secs_f64()),
-        Val::Address(address) => address.to_string(),
-        Val::Range(address, bits) => format!("{address}/{bits}"),
+        Val::Ip(address) => address.to_string(),
+        Val::Cidr(address, bits) => format!("{address}/{bits}"),
         Val::Url(url) => url.to_string(),
         _ => return None,
     })
@@ -273,7 +278,7 @@ fn call_on_text<'a>(
         Some(Val::Int(number)) => usize::try_from(*number).ok(),
         _ => None,
     };
-    let chars = |from: usize, to: Option<usize>| -> Option<String> {
+    let slice = |from: usize, to: Option<usize>| -> Option<String> {
         let all: Vec<char> = text.chars().collect();
         Some(all.get(from..to.unwrap_or(all.len()))?.iter().collect())
     };
@@ -314,11 +319,11 @@ fn call_on_text<'a>(
         ("reverse", _) => Val::text(text.chars().rev().collect::<String>()),
         ("charAt", _) => {
             let at = int_arg(0)?;
-            return Some(chars(at, Some(at + 1)).map(Val::text).ok_or_else(bad_index));
+            return Some(slice(at, Some(at + 1)).map(Val::text).ok_or_else(bad_index));
         }
         ("substring", _) => {
             return Some(
-                chars(int_arg(0)?, int_arg(1))
+                slice(int_arg(0)?, int_arg(1))
                     .map(Val::text)
                     .ok_or_else(bad_index),
             );
@@ -345,48 +350,51 @@ fn parse_from_text<'a>(name: &str, text: &str) -> Option<EvalResult<'a>> {
                     .map_err(|_| format!("{:?} is not a double", truncated(text))),
             );
         }
-        "duration" => return Some(parsed(name, text, duration(text).map(Val::Duration))),
+        "duration" => {
+            let value = parse_duration(text).map(Val::Duration);
+            return Some(or_parse_error(name, text, value));
+        }
         "timestamp" => {
-            return Some(parsed(
+            return Some(or_parse_error(
                 name,
                 text,
                 text.parse::<Timestamp>().ok().map(Val::Time),
             ));
         }
         "quantity" => {
-            return Some(parsed(
+            return Some(or_parse_error(
                 name,
                 text,
                 Quantity::parse(text).ok().map(Val::Quantity),
             ));
         }
         "isQuantity" => Val::Bool(Quantity::parse(text).is_ok()),
-        "ip" => return Some(parsed(name, text, text.parse().ok().map(Val::Address))),
+        "ip" => return Some(or_parse_error(name, text, text.parse().ok().map(Val::Ip))),
         "isIP" => Val::Bool(text.parse::<IpAddr>().is_ok()),
         "cidr" => {
-            return Some(parsed(
+            return Some(or_parse_error(
                 name,
                 text,
-                parse_cidr(text).map(|(address, bits)| Val::Range(address, bits)),
+                parse_cidr(text).map(|(address, bits)| Val::Cidr(address, bits)),
             ));
         }
         "isCIDR" => Val::Bool(parse_cidr(text).is_some()),
-        "url" => return Some(parsed(name, text, url(text))),
-        "isURL" => Val::Bool(url(text).is_some()),
+        "url" => return Some(or_parse_error(name, text, parse_url(text))),
+        "isURL" => Val::Bool(parse_url(text).is_some()),
         _ => return None,
     }))
 }
 
-fn parsed<'a>(type_name: &str, text: &str, value: Option<Val<'a>>) -> EvalResult<'a> {
+fn or_parse_error<'a>(type_name: &str, text: &str, value: Option<Val<'a>>) -> EvalResult<'a> {
     value.ok_or_else(|| format!("{:?} is not a {type_name}", truncated(text)))
 }
 
-fn url<'a>(text: &str) -> Option<Val<'a>> {
+fn parse_url<'a>(text: &str) -> Option<Val<'a>> {
     url::Url::parse(text).ok().map(|url| Val::Url(Rc::new(url)))
 }
 
-/// Compiles a regular expression at run time and searches a text with it. `matches` with a literal pattern does not
-/// come here, because the parser compiles that pattern.
+/// Compiles a regular expression at run time and searches a text with it. This function is not used for `matches` with
+/// a literal pattern, because the parser compiles such a pattern.
 fn search<'a>(
     name: &str,
     text: &str,
@@ -399,7 +407,7 @@ fn search<'a>(
     }
     steps.spend(PATTERN_STEPS)?;
     let pattern = Patterns::default().compile(pattern)?;
-    steps.spend(pattern.max_steps(text) / 16)?;
+    steps.spend_on_regex(pattern.max_steps(text))?;
     Ok(match name {
         "find" => Val::text(pattern.find(text)),
         "findAll" => {
@@ -480,8 +488,8 @@ fn call_on_list<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<Ev
     }))
 }
 
-/// Functions of quantities, addresses, URLs, times and optional values.
-fn call_on_object<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
+/// Functions for quantities, IP addresses, CIDR ranges, URLs, times, durations and optional values.
+fn call_on_other<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
     let order = || target.order(rest.first()?);
     Some(Ok(match (target, name) {
         (Val::Quantity(_), "compareTo") => Val::Int(order()? as i64),
@@ -495,23 +503,23 @@ fn call_on_object<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<
             let positive = i64::from(*quantity != Quantity::default());
             Val::Int(if quantity.is_negative() { -1 } else { positive })
         }
-        (Val::Address(address), "family") => Val::Int(if address.is_ipv4() { 4 } else { 6 }),
-        (Val::Address(address), "isLoopback") => Val::Bool(address.is_loopback()),
-        (Val::Address(address), "isUnspecified") => Val::Bool(address.is_unspecified()),
-        (Val::Range(_, bits), "prefixLength") => Val::Int((*bits).into()),
-        (Val::Range(address, _), "ip") => Val::Address(*address),
-        (Val::Range(address, bits), "masked") => Val::Range(masked(*address, *bits), *bits),
-        (Val::Range(address, bits), "containsIP") => {
+        (Val::Ip(address), "family") => Val::Int(if address.is_ipv4() { 4 } else { 6 }),
+        (Val::Ip(address), "isLoopback") => Val::Bool(address.is_loopback()),
+        (Val::Ip(address), "isUnspecified") => Val::Bool(address.is_unspecified()),
+        (Val::Cidr(_, bits), "prefixLength") => Val::Int((*bits).into()),
+        (Val::Cidr(address, _), "ip") => Val::Ip(*address),
+        (Val::Cidr(address, bits), "masked") => Val::Cidr(masked(*address, *bits), *bits),
+        (Val::Cidr(address, bits), "containsIP") => {
             let other = match rest.first()? {
-                Val::Address(other) => *other,
+                Val::Ip(other) => *other,
                 Val::Text(text) => text.parse().ok()?,
                 _ => return None,
             };
             Val::Bool(cidr_contains(*address, *bits, other))
         }
-        (Val::Range(address, bits), "containsCIDR") => {
+        (Val::Cidr(address, bits), "containsCIDR") => {
             let (other, other_bits) = match rest.first()? {
-                Val::Range(other, bits) => (*other, *bits),
+                Val::Cidr(other, bits) => (*other, *bits),
                 Val::Text(text) => parse_cidr(text)?,
                 _ => return None,
             };
@@ -523,7 +531,7 @@ fn call_on_object<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<
                 Some(Val::Text(zone)) => Some(&**zone),
                 _ => None,
             };
-            return dates::part(name, *time, zone).map(|part| part.map(Val::Int));
+            return dates::call_getter(name, *time, zone).map(|part| part.map(Val::Int));
         }
         (Val::Duration(duration), "getMilliseconds") => {
             Val::Int(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use super::parse::Expression;
 
 impl Expression {
-    /// Adds the variables that this expression reads to `found`. Skips the variables in `bound`, which the enclosing
+    /// Adds the variables that this expression reads to `found`. Skips the variables in `locals`, which the enclosing
     /// macros have declared.
     pub(super) fn collect_variables<'a>(
         &'a self,
-        bound: &mut Vec<&'a str>,
+        locals: &mut Vec<&'a str>,
         found: &mut BTreeSet<&'a str>,
     ) {
         match self {
             Self::Variable(name) => {
-                if !bound.contains(&name.as_str()) {
+                if !locals.contains(&name.as_str()) {
                     found.insert(name);
                 }
             }
@@ -24,46 +24,46 @@ impl Expression {
                 arguments: items, ..
             } => {
                 for item in items {
-                    item.collect_variables(bound, found);
+                    item.collect_variables(locals, found);
                 }
             }
             Self::Map(entries) => {
                 for (key, value) in entries {
-                    key.collect_variables(bound, found);
-                    value.collect_variables(bound, found);
+                    key.collect_variables(locals, found);
+                    value.collect_variables(locals, found);
                 }
             }
             Self::Field { target, .. }
             | Self::Has { target, .. }
             | Self::Not(target)
             | Self::Negative(target)
-            | Self::Matches(target, _) => target.collect_variables(bound, found),
+            | Self::Matches(target, _) => target.collect_variables(locals, found),
             Self::Item { target, index, .. } => {
-                target.collect_variables(bound, found);
-                index.collect_variables(bound, found);
+                target.collect_variables(locals, found);
+                index.collect_variables(locals, found);
             }
             Self::And(a, b) | Self::Or(a, b) | Self::Binary(_, a, b) => {
-                a.collect_variables(bound, found);
-                b.collect_variables(bound, found);
+                a.collect_variables(locals, found);
+                b.collect_variables(locals, found);
             }
-            Self::Conditional(all) => all
+            Self::Conditional(operands) => operands
                 .iter()
-                .for_each(|inner| inner.collect_variables(bound, found)),
-            Self::Loop(inner) => {
-                inner.collection.collect_variables(bound, found);
-                let outer_len = bound.len();
-                bound.push(&inner.item);
-                bound.extend(inner.key.as_deref());
-                for part in inner.condition.iter().chain([&inner.body]) {
-                    part.collect_variables(bound, found);
+                .for_each(|inner| inner.collect_variables(locals, found)),
+            Self::Loop(loop_macro) => {
+                loop_macro.collection.collect_variables(locals, found);
+                let outer_len = locals.len();
+                locals.push(&loop_macro.item);
+                locals.extend(loop_macro.key.as_deref());
+                for part in loop_macro.condition.iter().chain([&loop_macro.body]) {
+                    part.collect_variables(locals, found);
                 }
-                bound.truncate(outer_len);
+                locals.truncate(outer_len);
             }
             Self::Bind { name, value, body } => {
-                value.collect_variables(bound, found);
-                bound.push(name);
-                body.collect_variables(bound, found);
-                bound.pop();
+                value.collect_variables(locals, found);
+                locals.push(name);
+                body.collect_variables(locals, found);
+                locals.pop();
             }
             Self::Null
             | Self::Bool(_)

@@ -58,6 +58,7 @@ pub(super) enum Expression {
     Negative(Box<Expression>),
     And(Box<Expression>, Box<Expression>),
     Or(Box<Expression>, Box<Expression>),
+    /// `a ? b : c`.
     Conditional(Box<[Expression; 3]>),
     Binary(Operator, Box<Expression>, Box<Expression>),
     /// `text.matches('…')` with a literal pattern, which is compiled once.
@@ -96,6 +97,7 @@ pub(super) enum Operator {
 pub(super) struct Loop {
     pub kind: LoopKind,
     pub collection: Expression,
+    /// The name of the variable for the current item.
     pub item: String,
     /// The name of the variable for the index or map key, if the macro declares two variables.
     pub key: Option<String>,
@@ -125,9 +127,10 @@ const LOOPS: [(&str, LoopKind); 7] = [
     ("optMap", LoopKind::OptMap),
 ];
 
-pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, CompileError> {
+pub(super) fn parse(text: &str, patterns: &mut Patterns) -> Result<Expression, CompileError> {
     let tokens = tokens(text)?;
-    memory
+    // `patterns` also counts the memory of CEL expressions.
+    patterns
         .reserve(tokens.len() * TOKEN_BYTES)
         .map_err(syntax_error)?;
     let mut parser = Parser {
@@ -135,7 +138,7 @@ pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, Com
         depth: 0,
         operators: 0,
         constructors: 0,
-        patterns: memory,
+        patterns,
     };
     let expression = parser.conditional()?;
     match parser.tokens.next() {
@@ -149,7 +152,7 @@ struct Parser<'p> {
     depth: usize,
     /// The number of operators that enclose the current position.
     operators: usize,
-    /// The number of lists, maps and optional values parsed so far.
+    /// The number of lists, maps and method calls parsed so far.
     constructors: usize,
     patterns: &'p mut Patterns,
 }
@@ -157,6 +160,7 @@ struct Parser<'p> {
 type ParseResult = Result<Expression, CompileError>;
 
 impl Parser<'_> {
+    /// Skips the next token if it is this symbol. Returns whether the token was skipped.
     fn consume(&mut self, symbol: &'static str) -> bool {
         self.tokens.next_if_eq(&Token::Symbol(symbol)).is_some()
     }
@@ -171,7 +175,7 @@ impl Parser<'_> {
         )))
     }
 
-    /// Counts an operator.
+    /// Counts an operator, and fails if there are too many.
     fn count_operator(&mut self) -> Result<(), CompileError> {
         self.operators += 1;
         if self.operators > OPERATORS_MAX {
@@ -182,7 +186,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Counts a list, a map or an optional value.
+    /// Counts a list, a map or a method call (which may construct a value), and fails if there are too many.
     fn count_constructor(&mut self) -> Result<(), CompileError> {
         self.constructors += 1;
         if self.constructors > CONSTRUCTORS_MAX {
@@ -195,7 +199,7 @@ impl Parser<'_> {
 
     /// Parses `a ? b : c`, or any expression with a higher precedence.
     fn conditional(&mut self) -> ParseResult {
-        let operators = self.operators;
+        let outer_operators = self.operators;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(syntax_error(format!(
@@ -210,7 +214,7 @@ impl Parser<'_> {
             expression = Expression::Conditional(Box::new([expression, yes, no]));
         }
         self.depth -= 1;
-        self.operators = operators;
+        self.operators = outer_operators;
         Ok(expression)
     }
 
@@ -292,6 +296,7 @@ impl Parser<'_> {
             minus_count += 1;
         }
         let mut inner = self.member()?;
+        // Pairs of `!` cancel out. One pair is kept, so that an operand that is not a bool is still an error.
         if not_count % 2 == 1 {
             inner = Expression::Not(Box::new(inner));
         } else if not_count > 0 {
@@ -330,7 +335,7 @@ impl Parser<'_> {
                     field,
                     optional: true,
                 };
-            } else if is_type(&target) && self.consume("{") {
+            } else if is_type_name(&target) && self.consume("{") {
                 target = self.object_literal()?;
             } else if self.consume("[?") {
                 let index = Box::new(self.conditional()?);
@@ -432,7 +437,7 @@ impl Parser<'_> {
         Ok(Expression::Map(entries))
     }
 
-    /// `name(…)`.
+    /// Parses a function call, `name(…)`.
     fn call(&mut self, name: String) -> ParseResult {
         let mut arguments = self.arguments(")")?;
         if name == "has" && arguments.len() == 1 {
@@ -443,7 +448,7 @@ impl Parser<'_> {
                 _ => Err(syntax_error("has() needs a field")),
             };
         }
-        checked_call(name, arguments)
+        call_if_known(name, arguments)
     }
 
     /// Parses a method call, `target.name(…)`.
@@ -464,10 +469,10 @@ impl Parser<'_> {
                 return Ok(Expression::Bind { name, value, body });
             }
             if functions::exists(&full_name) {
-                return checked_call(full_name, arguments);
+                return call_if_known(full_name, arguments);
             }
         }
-        let found = LOOPS.iter().find(|(known, _)| *known == name);
+        let found = LOOPS.iter().find(|(macro_name, _)| *macro_name == name);
         if let Some((_, kind)) = found
             && arguments.len() >= 2
         {
@@ -480,39 +485,40 @@ impl Parser<'_> {
             return Ok(Expression::Matches(Box::new(target), pattern));
         }
         arguments.insert(0, target);
-        checked_call(name, arguments)
+        call_if_known(name, arguments)
     }
 }
 
-/// Whether the expression names a type that mutating admission policies may construct: `Object`, `Object.spec`,
-/// `JSONPatch`.
-fn is_type(expression: &Expression) -> bool {
+/// Whether the expression is the name of a type that mutating admission policies may construct, such as `Object`,
+/// `Object.spec` or `JSONPatch`.
+fn is_type_name(expression: &Expression) -> bool {
     match expression {
         Expression::Variable(name) => name == "Object" || name == "JSONPatch",
-        Expression::Field { target, .. } => is_type(target),
+        Expression::Field { target, .. } => is_type_name(target),
         _ => false,
     }
 }
 
-fn checked_call(name: String, arguments: Vec<Expression>) -> ParseResult {
+fn call_if_known(name: String, arguments: Vec<Expression>) -> ParseResult {
     if functions::exists(&name) {
         return Ok(Expression::Call { name, arguments });
     }
     Err(CompileError::UnknownFunction(truncated(&name)))
 }
 
+/// Builds a loop from the arguments of its macro: `(item, body)`, `(key, item, body)` or `(item, condition, body)`.
 fn loop_macro(
     kind: LoopKind,
     collection: Expression,
     mut arguments: Vec<Expression>,
 ) -> ParseResult {
     let body = arguments.pop();
-    let mut variables = arguments.into_iter();
-    let first = variables.next();
+    let mut arguments = arguments.into_iter();
+    let first = arguments.next();
     let (Some(Expression::Variable(item)), Some(body)) = (first, body) else {
         return Err(syntax_error("a macro needs the name of a variable first"));
     };
-    let (item, key, condition) = match variables.next() {
+    let (item, key, condition) = match arguments.next() {
         None => (item, None, None),
         Some(Expression::Variable(value)) if kind != LoopKind::Map => (value, Some(item), None),
         Some(condition) => (item, None, Some(condition)),

@@ -1,4 +1,4 @@
-//! [`Rights`]: the values of the CEL variable `authorizer`. Their methods are in `authorizer.rs`.
+//! [`AuthzValue`]: the values of the CEL variable `authorizer`. Their methods are in `authorizer.rs`.
 
 use std::rc::Rc;
 
@@ -7,11 +7,13 @@ use serde_json::Value;
 use super::text::Text;
 use crate::resource::rbac::{Authorizer, User};
 
-/// The user whose rights are checked: the sender of the request, or a ServiceAccount.
+/// The user whose permissions are checked: the sender of the request, or a ServiceAccount.
 #[derive(Clone, Debug)]
 pub struct Principal<'a> {
-    pub(super) rules: &'a Authorizer<'a>,
-    pub(super) account: Option<Rc<User>>,
+    /// Decides the permission checks, and knows the sender of the request.
+    pub(super) rbac: &'a Authorizer<'a>,
+    /// The ServiceAccount to check; `None` to check the sender.
+    pub(super) service_account_user: Option<Rc<User>>,
 }
 
 /// The resource that a check is about.
@@ -26,7 +28,7 @@ pub struct Resource<'a> {
 
 /// The value of `authorizer`, or the result of one of the methods in a chain such as `authorizer.path('/').check('get')`.
 #[derive(Clone, Debug)]
-pub enum Rights<'a> {
+pub enum AuthzValue<'a> {
     /// `authorizer`. The second field is the admission request; it is set only if the principal sent that request.
     Authorizer(Principal<'a>, Option<&'a Value>),
     /// `authorizer.path('/healthz')`.
@@ -39,8 +41,8 @@ pub enum Rights<'a> {
     Decision(Option<String>),
 }
 
-impl<'a> Rights<'a> {
-    /// The name of its type.
+impl<'a> AuthzValue<'a> {
+    /// The name of the value's CEL type.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Authorizer(..) => "kubernetes.authorization.Authorizer",
@@ -51,16 +53,17 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// `authorizer.requestResource`: the resource that the request is about.
+    /// The field with this name. The only field is `authorizer.requestResource`: the resource that the request is
+    /// about.
     pub(super) fn field(&self, name: &str) -> Option<Self> {
         let Self::Authorizer(principal, Some(request)) = self else {
             return None;
         };
         let text = |value: &'a Value| Text::Borrowed(value.as_str().unwrap_or_default());
-        let requested = &request["requestResource"];
+        let request_resource = &request["requestResource"];
         let resource = Resource {
-            group: text(&requested["group"]),
-            plural: text(&requested["resource"]),
+            group: text(&request_resource["group"]),
+            plural: text(&request_resource["resource"]),
             subresource: text(&request["requestSubResource"]),
             namespace: text(&request["namespace"]),
             name: text(&request["name"]),

@@ -6,14 +6,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
+/// Evaluates an expression with `object` as the variable `self`. Returns the result in its `Debug` form.
 fn run(text: &str, object: &Value) -> Result<String, String> {
     let program =
         Program::parse(text, &mut Patterns::default()).map_err(|error| error.to_string())?;
     let mut steps = 100_000;
-    let value = program.run(
-        BTreeMap::from([("self", super::object(object))]),
-        &mut steps,
-    )?;
+    let value = program.run(BTreeMap::from([("self", from_json(object))]), &mut steps)?;
     Ok(format!("{value:?}"))
 }
 
@@ -95,7 +93,7 @@ fn object_literals_are_built() {
     let text = "Object{spec: Object.spec{replicas: self.a + 1, labels: {'b': [1, null]}}}";
     let program = Program::parse_standalone(text).unwrap();
     let object = json!({"a": 1});
-    let variables = BTreeMap::from([("self", super::object(&object))]);
+    let variables = BTreeMap::from([("self", from_json(&object))]);
     let value = program.run(variables, &mut 1_000).unwrap().to_json();
     assert_eq!(
         value,
@@ -121,43 +119,47 @@ fn too_expensive_or_too_deep_expressions_are_refused() {
 #[test]
 fn building_huge_values_exceeds_the_step_limit() {
     let object = json!((0..400).map(|n| n.to_string()).collect::<Vec<_>>());
-    let long = "x".repeat(16_000);
-    let doubled = ".map(x, [x, x])".repeat(60);
-    for hostile in [
+    let long_text = "x".repeat(16_000);
+    let doubling_calls = ".map(x, [x, x])".repeat(60);
+    for expression in [
         // Each of the 60 `map` calls doubles the size of the value.
-        format!("[1]{doubled} == [1]{doubled}"),
-        format!("[1]{doubled}.size() == [1]{doubled}.sum()"),
-        format!("cel.bind(a, '{long}', a.replace('', a).size() > 0)"),
-        format!("self.join('{long}').size() > 0"),
-        format!("self.map(x, '{long}' + x).size() > 0"),
-        format!("self.map(x, b'{long}').size() > 0"),
+        format!("[1]{doubling_calls} == [1]{doubling_calls}"),
+        format!("[1]{doubling_calls}.size() == [1]{doubling_calls}.sum()"),
+        format!("cel.bind(a, '{long_text}', a.replace('', a).size() > 0)"),
+        format!("self.join('{long_text}').size() > 0"),
+        format!("self.map(x, '{long_text}' + x).size() > 0"),
+        format!("self.map(x, b'{long_text}').size() > 0"),
         "self.all(x, sets.contains(self, self))".to_owned(),
         "self.exists(x, x.matches(x + '(a{100}){100}'))".to_owned(),
-        format!("self.all(x, '{long}'.split('').size() > 0)"),
+        format!("self.all(x, '{long_text}'.split('').size() > 0)"),
     ] {
         let expected = "the expression takes too many steps for this object";
         assert_eq!(
-            run(&hostile, &object),
+            run(&expression, &object),
             Err(expected.to_owned()),
-            "{hostile:.60}"
+            "{expression:.60}"
         );
     }
-    let all = "[1],".repeat(2_000);
-    assert!(Program::parse(&format!("[{all}]"), &mut Patterns::default()).is_err());
+    // The parser limits the number of lists in one expression.
+    let many_lists = "[1],".repeat(2_000);
+    assert!(Program::parse(&format!("[{many_lists}]"), &mut Patterns::default()).is_err());
     // Negating the most negative duration overflows.
-    let smallest = format!(
+    let negated_minimum = format!(
         "[duration('-1s')]{}.map(x, -x)",
         ".map(x, x + x)".repeat(63)
     );
-    assert_eq!(run(&smallest, &object), Err("integer overflow".to_owned()));
+    assert_eq!(
+        run(&negated_minimum, &object),
+        Err("integer overflow".to_owned())
+    );
 }
 
 #[test]
 fn all_expressions_of_a_definition_share_one_memory_limit() {
-    let mut memory = Patterns::default();
-    let mut parse = |text: &str| Program::parse(text, &mut memory).is_ok();
+    let mut patterns = Patterns::default();
+    let mut parse = |text: &str| Program::parse(text, &mut patterns).is_ok();
     assert!(parse("self == 1"));
-    let long = vec!["1"; 10_000].join(",");
-    assert!((0..100).any(|_| !parse(&format!("[{long}]"))));
+    let long_text = vec!["1"; 10_000].join(",");
+    assert!((0..100).any(|_| !parse(&format!("[{long_text}]"))));
     assert!((0..1_000).any(|n| !parse(&format!("self.matches('{n}.{{900}}')"))));
 }

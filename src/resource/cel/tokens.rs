@@ -34,11 +34,12 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
                 .trim_start();
             continue;
         }
-        let quote = rest
+        // A string literal may have a prefix of up to two letters: `r` for raw, `b` for bytes.
+        let quote_index = rest
             .bytes()
             .take(3)
             .position(|byte| byte == b'"' || byte == b'\'');
-        let prefix = quote.map(|at| rest[..at].to_lowercase());
+        let prefix = quote_index.map(|at| rest[..at].to_lowercase());
         if let Some(prefix) =
             prefix.filter(|prefix| ["", "r", "b", "rb", "br"].contains(&prefix.as_str()))
         {
@@ -76,6 +77,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
     Ok(tokens)
 }
 
+/// Parses the number at the start of `text`, and returns it with the rest of the input.
 fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
     let invalid = || syntax_error(format!("{:?} is not a number", truncated(text)));
     if let Some(hex) = text.strip_prefix("0x") {
@@ -107,7 +109,7 @@ fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
     let token = if digits.contains(['.', 'e', 'E']) {
         Token::Double(digits.parse().map_err(|_| invalid())?)
     } else if digits == "9223372036854775808" {
-        // This value is valid only after a minus, as the smallest integer.
+        // This number is `i64::MAX + 1`. It is meant to follow a minus, and the parser's negation keeps `i64::MIN`.
         Token::Int(i64::MIN)
     } else {
         Token::Int(digits.parse().map_err(|_| invalid())?)
@@ -116,9 +118,9 @@ fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
 }
 
 /// Parses a quoted string, and returns it with the rest of the input. A triple-quoted string may contain line breaks.
-fn parse_quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), CompileError> {
-    let triple = text.starts_with("\"\"\"") || text.starts_with("'''");
-    let quote = &text[..if triple { 3 } else { 1 }];
+fn parse_quoted(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Vec<u8>, &str), CompileError> {
+    let is_triple = text.starts_with("\"\"\"") || text.starts_with("'''");
+    let quote = &text[..if is_triple { 3 } else { 1 }];
     let (mut out, mut rest) = (Vec::new(), &text[quote.len()..]);
     loop {
         if let Some(after) = rest.strip_prefix(quote) {
@@ -128,9 +130,8 @@ fn parse_quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), C
         let c = chars
             .next()
             .ok_or_else(|| syntax_error("a string has no closing quote"))?;
-        if c == '\\' && !raw {
-            let after = parse_escape(chars.as_str(), bytes, &mut out)?;
-            rest = after;
+        if c == '\\' && !is_raw {
+            rest = parse_escape(chars.as_str(), is_bytes, &mut out)?;
             continue;
         }
         let mut buffer = [0; 4];
@@ -142,12 +143,12 @@ fn parse_quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), C
 /// Decodes the escape sequence after a backslash into `out`. Returns the rest of the input.
 fn parse_escape<'a>(
     text: &'a str,
-    bytes: bool,
+    is_bytes: bool,
     out: &mut Vec<u8>,
 ) -> Result<&'a str, CompileError> {
     let invalid = || syntax_error("a backslash before something that cannot be escaped");
     let kind = text.chars().next().ok_or_else(invalid)?;
-    let simple = match kind {
+    let escaped_char = match kind {
         'n' => Some('\n'),
         't' => Some('\t'),
         'r' => Some('\r'),
@@ -159,10 +160,11 @@ fn parse_escape<'a>(
         _ => None,
     };
     let mut buffer = [0; 4];
-    if let Some(c) = simple {
+    if let Some(c) = escaped_char {
         out.extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
         return Ok(&text[1..]);
     }
+    // The escape is a number. Find the offset of its first digit, the number of digits, and their base.
     let (start, digits, base) = match kind {
         'x' | 'X' => (1, 2, 16),
         'u' => (1, 4, 16),
@@ -172,7 +174,8 @@ fn parse_escape<'a>(
     };
     let code = text.get(start..start + digits).ok_or_else(invalid)?;
     let code = u32::from_str_radix(code, base).map_err(|_| invalid())?;
-    if bytes && digits < 4 {
+    // In a bytes literal, a `\x` or octal escape stands for one byte. Every other escape stands for a character.
+    if is_bytes && digits < 4 {
         out.push(u8::try_from(code).map_err(|_| invalid())?);
     } else {
         let c = char::from_u32(code).ok_or_else(invalid)?;

@@ -1,4 +1,4 @@
-//! [`Val`]: a value in an expression. Values from an object are borrowed, not copied.
+//! [`Val`]: a value in an expression. Values from the JSON input are borrowed, not copied.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -7,14 +7,17 @@ use std::rc::Rc;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Number, Value};
 
-use super::duration::duration;
-use super::rights::Rights;
-use super::steps::Steps;
+use super::duration::parse_duration;
+use super::rights::AuthzValue;
+use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use crate::resource::schema::quantity::Quantity;
 
-/// The maximum [`Val::weight`] of a value that is converted to JSON. The largest Kubernetes object weighs about as much.
+/// The maximum [`Val::weight`] (roughly, the size) of a value that is converted to JSON. The largest Kubernetes object
+/// has about this weight.
 const JSON_WEIGHT_MAX: usize = 200_000;
+/// This many bytes of a string add one to its [`Val::weight`].
+const BYTES_PER_WEIGHT: usize = 16;
 
 /// A value.
 #[derive(Clone, Debug)]
@@ -40,7 +43,7 @@ pub enum Val<'a> {
     /// An object or map borrowed from the JSON input.
     Object(&'a Map<String, Value>),
     /// A map that the expression built.
-    Entries(Rc<Vec<(Val<'a>, Val<'a>)>>),
+    Map(Rc<Vec<(Val<'a>, Val<'a>)>>),
     /// A length of time.
     Duration(SignedDuration),
     /// A point in time.
@@ -50,14 +53,14 @@ pub enum Val<'a> {
     /// `quantity('1Gi')`.
     Quantity(Quantity),
     /// `ip('10.0.0.1')`.
-    Address(IpAddr),
-    /// `cidr('10.0.0.0/8')`.
-    Range(IpAddr, u8),
+    Ip(IpAddr),
+    /// `cidr('10.0.0.0/8')`: the address and the prefix length.
+    Cidr(IpAddr, u8),
     /// `url('https://example.com')`.
     Url(Rc<url::Url>),
-    /// `authorizer`, and what its functions return.
-    Rights(Rc<Rights<'a>>),
-    /// `type(x)`, and names of types.
+    /// The variable `authorizer`, or the result of one of its methods.
+    AuthzValue(Rc<AuthzValue<'a>>),
+    /// A type, such as `int` or the result of `type(x)`.
     Type(&'static str),
 }
 
@@ -103,15 +106,15 @@ impl<'a> Val<'a> {
             Self::Text(_) => "string",
             Self::Bytes(_) => "bytes",
             Self::Array(_) | Self::List(_) => "list",
-            Self::Object(_) | Self::Entries(_) => "map",
+            Self::Object(_) | Self::Map(_) => "map",
             Self::Duration(_) => "duration",
             Self::Time(_) => "timestamp",
             Self::Optional(_) => "optional_type",
             Self::Quantity(_) => "quantity",
-            Self::Address(_) => "net.IP",
-            Self::Range(..) => "net.CIDR",
+            Self::Ip(_) => "net.IP",
+            Self::Cidr(..) => "net.CIDR",
             Self::Url(_) => "URL",
-            Self::Rights(rights) => rights.type_name(),
+            Self::AuthzValue(authz) => authz.type_name(),
             Self::Type(_) => "type",
         }
     }
@@ -134,7 +137,7 @@ impl<'a> Val<'a> {
                 };
                 Some(members.iter().map(entry).collect())
             }
-            Self::Entries(entries) => Some(entries.to_vec()),
+            Self::Map(entries) => Some(entries.to_vec()),
             _ => None,
         }
     }
@@ -147,7 +150,7 @@ impl<'a> Val<'a> {
             Self::Array(items) => Some(items.len()),
             Self::List(items) => Some(items.len()),
             Self::Object(members) => Some(members.len()),
-            Self::Entries(entries) => Some(entries.len()),
+            Self::Map(entries) => Some(entries.len()),
             _ => None,
         }
     }
@@ -159,14 +162,14 @@ impl<'a> Val<'a> {
                 .get(name)
                 .filter(|value| !value.is_null())
                 .map(Self::from),
-            Self::Entries(entries) => {
+            Self::Map(entries) => {
                 let found = entries
                     .iter()
                     .find(|(key, _)| matches!(key, Self::Text(text) if **text == *name));
                 found.map(|(_, value)| value.clone())
             }
             Self::Optional(Some(inner)) => inner.field(name),
-            Self::Rights(rights) => rights.field(name).map(|found| Self::Rights(Rc::new(found))),
+            Self::AuthzValue(authz) => authz.field(name).map(Rc::new).map(Self::AuthzValue),
             _ => None,
         }
     }
@@ -174,41 +177,42 @@ impl<'a> Val<'a> {
     /// The weight of the value: an estimate of the work needed to compare it. Counting stops at `limit`, because nested
     /// lists can share their items, so a value that is small in memory can have an exponentially large weight.
     pub(super) fn weight(&self, limit: usize) -> usize {
-        let mut left = limit;
-        self.weigh(&mut left);
-        limit - left
+        let mut remaining = limit;
+        self.subtract_weight(&mut remaining);
+        limit - remaining
     }
 
-    fn weigh(&self, left: &mut usize) {
+    /// Subtracts the weight of the value from `remaining`. Stops early when `remaining` reaches zero.
+    fn subtract_weight(&self, remaining: &mut usize) {
         let own_weight = match self {
-            Self::Text(text) => text.len() / 16 + 1,
-            Self::Bytes(bytes) => bytes.len() / 16 + 1,
+            Self::Text(text) => text.len() / BYTES_PER_WEIGHT + 1,
+            Self::Bytes(bytes) => bytes.len() / BYTES_PER_WEIGHT + 1,
             // Each key is compared with all others.
-            Self::Entries(entries) => entries.len() * entries.len() / 8 + 1,
+            Self::Map(entries) => entries.len() * entries.len() / COMPARISONS_PER_STEP + 1,
             _ => 1,
         };
-        *left = left.saturating_sub(own_weight);
+        *remaining = remaining.saturating_sub(own_weight);
         match self {
-            Self::Array(items) => weigh_all(*items, left),
-            Self::Object(members) => weigh_all(members.values(), left),
+            Self::Array(items) => subtract_weights(*items, remaining),
+            Self::Object(members) => subtract_weights(members.values(), remaining),
             Self::List(items) => {
                 for item in items.iter() {
-                    if *left == 0 {
+                    if *remaining == 0 {
                         return;
                     }
-                    item.weigh(left);
+                    item.subtract_weight(remaining);
                 }
             }
-            Self::Entries(entries) => {
+            Self::Map(entries) => {
                 for (key, value) in entries.iter() {
-                    if *left == 0 {
+                    if *remaining == 0 {
                         return;
                     }
-                    key.weigh(left);
-                    value.weigh(left);
+                    key.subtract_weight(remaining);
+                    value.subtract_weight(remaining);
                 }
             }
-            Self::Optional(Some(inner)) if *left > 0 => inner.weigh(left),
+            Self::Optional(Some(inner)) if *remaining > 0 => inner.subtract_weight(remaining),
             _ => {}
         }
     }
@@ -218,10 +222,11 @@ impl<'a> Val<'a> {
         if self.weight(JSON_WEIGHT_MAX) >= JSON_WEIGHT_MAX {
             return Err("the result of the expression is too large".to_owned());
         }
-        self.json()
+        self.to_json_unchecked()
     }
 
-    fn json(&self) -> Result<Value, String> {
+    /// Like [`Self::to_json`], but without the size check.
+    fn to_json_unchecked(&self) -> Result<Value, String> {
         Ok(match self {
             Self::Null | Self::Optional(None) => Value::Null,
             Self::Bool(value) => (*value).into(),
@@ -231,11 +236,14 @@ impl<'a> Val<'a> {
             Self::Text(text) => (**text).into(),
             Self::Array(items) => items.to_vec().into(),
             Self::Object(members) => Value::Object((*members).clone()),
-            Self::Optional(Some(inner)) => inner.json()?,
-            Self::List(items) => items.iter().map(Self::json).collect::<Result<_, _>>()?,
-            Self::Entries(entries) => {
+            Self::Optional(Some(inner)) => inner.to_json_unchecked()?,
+            Self::List(items) => items
+                .iter()
+                .map(Self::to_json_unchecked)
+                .collect::<Result<_, _>>()?,
+            Self::Map(entries) => {
                 let entry = |(key, value): &(Self, Self)| match key {
-                    Self::Text(key) => Ok((key.to_string(), value.json()?)),
+                    Self::Text(key) => Ok((key.to_string(), value.to_json_unchecked()?)),
                     other => Err(format!(
                         "a map key must be a string, not {}",
                         other.type_name()
@@ -257,12 +265,12 @@ impl<'a> Val<'a> {
             (Self::Duration(a), Self::Duration(b)) => Some(a.cmp(b)),
             (Self::Time(a), Self::Time(b)) => Some(a.cmp(b)),
             (Self::Quantity(a), Self::Quantity(b)) => Some(a.cmp(b)),
-            // Objects store `date-time` and `duration` fields as strings, so parse the string first.
+            // Kubernetes objects store `date-time` and `duration` fields as strings, so parse the string first.
             (Self::Text(text), Self::Time(_) | Self::Duration(_)) => {
-                Self::parse_like(text, other)?.order(other)
+                Self::parse_as_type_of(text, other)?.order(other)
             }
             (Self::Time(_) | Self::Duration(_), Self::Text(text)) => {
-                self.order(&Self::parse_like(text, self)?)
+                self.order(&Self::parse_as_type_of(text, self)?)
             }
             (Self::Int(_) | Self::Uint(_), Self::Int(_) | Self::Uint(_)) => {
                 Some(self.as_integer()?.cmp(&other.as_integer()?))
@@ -272,10 +280,10 @@ impl<'a> Val<'a> {
     }
 
     /// Parses a string as a time or a duration, to match the type of `other`.
-    fn parse_like(text: &str, other: &Self) -> Option<Self> {
+    fn parse_as_type_of(text: &str, other: &Self) -> Option<Self> {
         match other {
             Self::Time(_) => text.parse().ok().map(Self::Time),
-            _ => duration(text).map(Self::Duration),
+            _ => parse_duration(text).map(Self::Duration),
         }
     }
 
@@ -304,8 +312,8 @@ impl<'a> Val<'a> {
             (Self::Array(a), Self::Array(b)) => a == b,
             (Self::Object(a), Self::Object(b)) => a == b,
             (Self::Type(a), Self::Type(b)) => a == b,
-            (Self::Address(a), Self::Address(b)) => a == b,
-            (Self::Range(a, m), Self::Range(b, n)) => (a, m) == (b, n),
+            (Self::Ip(a), Self::Ip(b)) => a == b,
+            (Self::Cidr(a, m), Self::Cidr(b, n)) => (a, m) == (b, n),
             (Self::Url(a), Self::Url(b)) => a == b,
             (Self::Optional(a), Self::Optional(b)) => match (a, b) {
                 (Some(a), Some(b)) => a.equals(b),
@@ -318,35 +326,36 @@ impl<'a> Val<'a> {
                 );
                 a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| a.equals(b))
             }
-            (Self::Object(_) | Self::Entries(_), Self::Object(_) | Self::Entries(_)) => {
+            (Self::Object(_) | Self::Map(_), Self::Object(_) | Self::Map(_)) => {
                 let (a, b) = (
                     self.entries().unwrap_or_default(),
                     other.entries().unwrap_or_default(),
                 );
-                let is_in_other = |(key, value): &(Self, Self)| {
+                let is_in_b = |(key, value): &(Self, Self)| {
                     b.iter()
-                        .any(|(other, other_value)| other.equals(key) && other_value.equals(value))
+                        .any(|(b_key, b_value)| b_key.equals(key) && b_value.equals(value))
                 };
-                a.len() == b.len() && a.iter().all(is_in_other)
+                a.len() == b.len() && a.iter().all(is_in_b)
             }
             _ => self.order(other) == Some(Ordering::Equal),
         }
     }
 }
 
-fn weigh_all<'a>(values: impl IntoIterator<Item = &'a Value>, left: &mut usize) {
+fn subtract_weights<'a>(values: impl IntoIterator<Item = &'a Value>, remaining: &mut usize) {
     for value in values {
-        if *left == 0 {
+        if *remaining == 0 {
             return;
         }
-        Val::from(value).weigh(left);
+        Val::from(value).subtract_weight(remaining);
     }
 }
 
 impl Steps<'_> {
-    /// The weight of a value, capped at the remaining steps plus one. Spending a capped weight therefore fails.
+    /// The weight of a value, but at most the remaining steps plus one. The extra one makes [`Steps::spend`] fail for a
+    /// value that is too heavy.
     pub(super) fn weight(&self, value: &Val<'_>) -> usize {
-        value.weight(self.left().saturating_add(1))
+        value.weight(self.remaining().saturating_add(1))
     }
 }
 

@@ -11,37 +11,49 @@ use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::normalize::normalize_metadata;
 use crate::resource::schema::strict::ProblemKind;
 
-/// The maximum number of unknown fields that are reported, as in strict decoding. Further unknown fields are removed
+/// The maximum number of unknown fields that are reported, as for built-in kinds. Further unknown fields are removed
 /// without a message.
-const UNKNOWN_MAX: usize = 100;
+const MESSAGES_MAX: usize = 100;
 /// The fields that every Kubernetes object has.
 const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// Removes the fields that the schema does not have. Returns a message for each removed field.
 pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
-    let mut pruning = Pruning::default();
-    pruning.prune_members(object, Some(schema), true);
-    pruning.unknown
+    let mut pruner = Pruner::default();
+    pruner.prune_members(object, Some(schema), schema.preserves_unknown);
+    pruner.messages
 }
 
 #[derive(Default)]
-struct Pruning {
+struct Pruner {
+    /// The path of the current value, such as `spec.ports[0]`.
     path: String,
-    unknown: Vec<String>,
+    /// One message for each unknown field that was removed.
+    messages: Vec<String>,
+    /// False only before the first object, which is the root.
+    has_passed_root: bool,
 }
 
-impl Pruning {
-    /// Removes unknown fields from a value. Without a schema, all fields of an object are unknown.
-    fn prune_value(&mut self, value: &mut Value, schema: Option<&Schema>) {
+impl Pruner {
+    /// Removes unknown fields from a value. Without a schema, all fields of an object are unknown. If an array
+    /// preserves unknown fields, its items do too, as in Kubernetes. `array_keeps_unknown` says that of the parent.
+    fn prune_value(
+        &mut self,
+        value: &mut Value,
+        schema: Option<&Schema>,
+        array_keeps_unknown: bool,
+    ) {
+        let keeps_unknown =
+            array_keeps_unknown || schema.is_some_and(|schema| schema.preserves_unknown);
         match value {
-            Value::Object(_) => self.prune_members(value, schema, false),
+            Value::Object(_) => self.prune_members(value, schema, keeps_unknown),
             Value::Array(items) => {
                 let schema = schema.and_then(|schema| schema.items.as_deref());
                 for (at, item) in items.iter_mut().enumerate() {
                     if item.is_object() || item.is_array() {
                         let parent_len = self.path.len();
                         write!(self.path, "[{at}]").expect("a string can always be written to");
-                        self.prune_value(item, schema);
+                        self.prune_value(item, schema, keeps_unknown);
                         self.path.truncate(parent_len);
                     }
                 }
@@ -50,10 +62,12 @@ impl Pruning {
         }
     }
 
-    fn prune_members(&mut self, object: &mut Value, schema: Option<&Schema>, is_root: bool) {
+    /// Removes unknown fields from a JSON object. The root and embedded Kubernetes objects keep [`COMMON_FIELDS`].
+    fn prune_members(&mut self, object: &mut Value, schema: Option<&Schema>, keeps_unknown: bool) {
         let Value::Object(members) = object else {
             return;
         };
+        let is_root = !std::mem::replace(&mut self.has_passed_root, true);
         let is_embedded = !is_root && schema.is_some_and(|schema| schema.embedded);
         members.retain(|name, value| {
             if (is_root || is_embedded) && COMMON_FIELDS.contains(&name.as_str()) {
@@ -63,14 +77,13 @@ impl Pruning {
             let parent_len = self.path.len();
             let dot = if parent_len == 0 { "" } else { "." };
             write!(self.path, "{dot}{name}").expect("a string can always be written to");
-            let keeps_all = schema.is_some_and(|schema| schema.preserves_unknown);
             if member_schema.is_some() {
-                self.prune_value(value, member_schema);
-            } else if !keeps_all && self.unknown.len() < UNKNOWN_MAX {
-                self.unknown.push(format!("unknown field {:?}", self.path));
+                self.prune_value(value, member_schema, false);
+            } else if !keeps_unknown && self.messages.len() < MESSAGES_MAX {
+                self.messages.push(format!("unknown field {:?}", self.path));
             }
             self.path.truncate(parent_len);
-            member_schema.is_some() || keeps_all
+            member_schema.is_some() || keeps_unknown
         });
         if is_embedded {
             self.prune_metadata(members);
@@ -83,9 +96,9 @@ impl Pruning {
             return;
         };
         for problem in normalize_metadata(metadata) {
-            if problem.kind == ProblemKind::Unknown && self.unknown.len() < UNKNOWN_MAX {
+            if problem.kind == ProblemKind::Unknown && self.messages.len() < MESSAGES_MAX {
                 let path = format!("{}.{}", self.path, problem.path);
-                self.unknown.push(format!("unknown field {path:?}"));
+                self.messages.push(format!("unknown field {path:?}"));
             }
         }
     }
@@ -103,7 +116,8 @@ pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
                 return true;
             };
             drop_nulls(value, schema);
-            !value.is_null() || schema.nullable || schema.preserves_unknown && schema.ty.is_none()
+            let allows_any_value = schema.preserves_unknown && schema.ty.is_none();
+            !value.is_null() || schema.nullable || allows_any_value
         }),
         Value::Array(items) => {
             if let Some(schema) = &schema.items {
@@ -117,8 +131,8 @@ pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
 }
 
 /// Adds the defaults of absent fields. Stops after adding [`VALUES_MAX`] values or [`BODY_BYTES_MAX`] bytes. Without
-/// these limits, a list of thousands of empty objects that each get a long default could use all memory. An object that
-/// reaches a limit is too large to be stored, so it is refused later.
+/// these limits, a list of thousands of empty objects could use all memory, because each of them may get a long
+/// default. An object that reaches a limit is too large to be stored, so it is refused later.
 pub(super) fn set_defaults(value: &mut Value, schema: &Schema) {
     let mut budget = Budget {
         values: VALUES_MAX + 1,
@@ -149,7 +163,8 @@ impl Budget {
         }
         match value {
             Value::Object(members) => {
-                for (name, property) in schema.defaults.iter().map(|at| &schema.properties[*at]) {
+                for index in &schema.indexes_with_default {
+                    let (name, property) = &schema.properties[*index];
                     if let Some(default) = &property.default
                         && !members.contains_key(&**name)
                         && !self.is_exhausted()
@@ -184,8 +199,8 @@ fn count_values(value: &Value) -> usize {
     }
 }
 
-/// The total length of all strings and field names in a value. This needs its own limit, because [`VALUES_MAX`] only
-/// counts values.
+/// The total length of all strings and field names in a value. This length needs its own limit, because [`VALUES_MAX`]
+/// counts a long string as only one value.
 fn text_bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),
@@ -195,5 +210,30 @@ fn text_bytes(value: &Value) -> usize {
             .map(|(name, member)| name.len() + text_bytes(member))
             .sum(),
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::structure::SchemaParser;
+    use super::*;
+
+    #[test]
+    fn the_items_of_an_array_that_preserves_unknown_fields_keep_them() {
+        let known = json!({"type": "object", "properties": {"known": {"type": "object"}}});
+        let schema = json!({"type": "object", "properties": {
+            "any": {"x-kubernetes-preserve-unknown-fields": true},
+            "open": {"type": "array", "x-kubernetes-preserve-unknown-fields": true, "items": known},
+            "closed": {"type": "array", "items": known},
+        }});
+        let schema = SchemaParser::default().parse_root(&schema, "");
+        let items = json!([{"a": 1, "known": {"b": 2}}]);
+        let mut object = json!({"any": [items], "open": items, "closed": items});
+        prune_root(&mut object, &schema);
+        let expected =
+            json!({"any": [items], "open": [{"a": 1, "known": {}}], "closed": [{"known": {}}]});
+        assert_eq!(object, expected);
     }
 }

@@ -8,8 +8,8 @@ use super::Resource;
 use super::json_path::JsonPath;
 use crate::resource::request::time::since;
 
-/// The maximum total length of the texts in a row, in bytes. Longer texts are cut. Without this limit, each of 64 columns
-/// could show a whole object.
+/// The maximum total length of the texts in a row, in bytes. Longer texts are cut. Without this limit, each column
+/// (there may be 64) could show a whole object.
 const ROW_BYTES_MAX: usize = 16 << 10;
 
 /// A column of a table.
@@ -22,7 +22,8 @@ pub(super) struct Column {
     pub description: String,
     /// Columns with a priority above 0 are shown only with `-o wide`.
     pub priority: i32,
-    /// A JSON path. It is parsed for each cell, because a parsed path can take fifty times as much memory.
+    /// The JSON path to the column's value. It is stored as text and parsed again for each cell, because a parsed path
+    /// can take fifty times as much memory as its text.
     pub path: String,
 }
 
@@ -43,14 +44,14 @@ impl Column {
 impl Resource {
     /// The `columnDefinitions` of this resource's table.
     pub fn column_definitions(&self) -> Value {
-        let name = json!({
+        let name_column = json!({
             "name": "Name",
             "type": "string",
             "format": "name",
             "description": "Unique within its namespace",
             "priority": 0,
         });
-        let definition = |column: &Column| {
+        let column_json = |column: &Column| {
             json!({
                 "name": column.name,
                 "type": column.type_,
@@ -59,21 +60,21 @@ impl Resource {
                 "priority": column.priority,
             })
         };
-        let columns = self.version().columns.iter().map(definition);
-        std::iter::once(name).chain(columns).collect()
+        let columns = self.version().columns.iter().map(column_json);
+        std::iter::once(name_column).chain(columns).collect()
     }
 }
 
 /// The object's name, followed by one cell for each column. A cell is null if its value does not fit the column's type.
 pub(super) fn cells(columns: &[Column], object: &Value, now: Timestamp) -> Vec<Value> {
-    let mut bytes_left = ROW_BYTES_MAX;
+    let mut remaining_bytes = ROW_BYTES_MAX;
     let cell = |column: &Column| {
         let value = JsonPath::parse(&column.path).and_then(|path| path.find(object));
         let value = value.unwrap_or(&Value::Null);
         match (column.type_.as_str(), value) {
-            ("string", Value::String(text)) => text_cell(text, &mut bytes_left),
-            ("string", value) if !value.is_null() && bytes_left > 0 => {
-                text_cell(&value.to_string(), &mut bytes_left)
+            ("string", Value::String(text)) => text_cell(text, &mut remaining_bytes),
+            ("string", value) if !value.is_null() && remaining_bytes > 0 => {
+                text_cell(&value.to_string(), &mut remaining_bytes)
             }
             ("integer", Value::Number(number)) => {
                 let integer = number.as_i64();
@@ -90,10 +91,10 @@ pub(super) fn cells(columns: &[Column], object: &Value, now: Timestamp) -> Vec<V
         .collect()
 }
 
-/// A cell with as much of the text as the row has room for.
-fn text_cell(text: &str, bytes_left: &mut usize) -> Value {
-    let mut end = text.len().min(*bytes_left);
-    *bytes_left -= end;
+/// A cell with at most `remaining_bytes` bytes of the text. Subtracts the used bytes from `remaining_bytes`.
+fn text_cell(text: &str, remaining_bytes: &mut usize) -> Value {
+    let mut end = text.len().min(*remaining_bytes);
+    *remaining_bytes -= end;
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_texts_of_a_row_are_cut() {
+    fn texts_are_cut_at_the_size_limit_of_a_row() {
         let column = |path: &str| Column {
             type_: "string".into(),
             path: path.into(),
@@ -114,7 +115,7 @@ mod tests {
         let object = json!({"short": [1], "long": "é".repeat(ROW_BYTES_MAX)});
         let columns = [".short", ".long", ".long", "."].map(column);
         let row = cells(&columns, &object, Timestamp::UNIX_EPOCH);
-        let cut = "é".repeat((ROW_BYTES_MAX - 3) / 2);
-        assert_eq!(json!(row), json!([null, "[1]", cut, "", null]));
+        let cut_text = "é".repeat((ROW_BYTES_MAX - "[1]".len()) / "é".len());
+        assert_eq!(json!(row), json!([null, "[1]", cut_text, "", null]));
     }
 }

@@ -1,6 +1,6 @@
 //! Conversion webhooks: an operator's server converts custom objects between the versions of their definition.
 //!
-//! An object is stored in the version that was used for its last write. Reading it in another version has three steps:
+//! A stored object keeps its version until it is written again. Reading it in another version has three steps:
 //!
 //! 1. Send the conversion [request] to the webhook.
 //! 2. Store the answer with [`Resource::cache_conversions`].
@@ -24,20 +24,21 @@ const TIMEOUT_SECONDS: u32 = 30;
 
 /// `spec.conversion` with the strategy `Webhook`.
 #[derive(Debug)]
-pub(super) struct Converter {
+pub(super) struct ConversionWebhook {
     server: Server,
     /// The version of `ConversionReview` that the webhook understands.
-    version: &'static str,
+    review_version: &'static str,
 }
 
-impl Converter {
+impl ConversionWebhook {
+    /// Parses `spec.conversion`; `None` if its strategy is not `Webhook`.
     pub(super) fn read(conversion: &Value) -> Option<Self> {
         let webhook = &conversion["webhook"];
         let versions = webhook["conversionReviewVersions"].as_array();
         let mut versions = versions.into_iter().flatten();
         (conversion["strategy"] == "Webhook").then(|| Self {
-            server: Server::read(&webhook["clientConfig"]),
-            version: if versions.any(|version| version == "v1") {
+            server: Server::from_client_config(&webhook["clientConfig"]),
+            review_version: if versions.any(|version| version == "v1") {
                 "v1"
             } else {
                 "v1beta1"
@@ -49,11 +50,11 @@ impl Converter {
 /// The objects that were converted for one API request, by the hash of the original object. All clones of a
 /// [`Resource`] share this map.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Converted(Arc<Mutex<BTreeMap<u64, Bytes>>>);
+pub(super) struct ConversionCache(Arc<Mutex<BTreeMap<u64, Bytes>>>);
 
-impl Converted {
-    fn with<T>(&self, then: impl FnOnce(&mut BTreeMap<u64, Bytes>) -> T) -> T {
-        then(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+impl ConversionCache {
+    fn with_lock<T>(&self, action: impl FnOnce(&mut BTreeMap<u64, Bytes>) -> T) -> T {
+        action(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -69,7 +70,7 @@ fn content_hash(object: &Value) -> u64 {
 impl Resource {
     /// Whether the definition has a conversion webhook.
     pub fn has_converter(&self) -> bool {
-        self.definition.converter.is_some()
+        self.definition.conversion_webhook.is_some()
     }
 
     /// Whether an object must be converted before clients of this version can see it.
@@ -77,8 +78,8 @@ impl Resource {
         self.has_converter()
             && object["apiVersion"] != self.api_version(self.version_index)
             && !self
-                .converted
-                .with(|conversions| conversions.contains_key(&content_hash(object)))
+                .conversions
+                .with_lock(|conversions| conversions.contains_key(&content_hash(object)))
     }
 
     /// Switches this resource to the `apiVersion` of `object`. Uses the storage version if the definition does not have
@@ -88,29 +89,32 @@ impl Resource {
         let index = versions.position(|version| {
             object["apiVersion"] == format!("{}/{}", self.definition.group, version.name)
         });
-        self.version_index = index.unwrap_or_else(|| self.definition.storage());
+        self.version_index = index.unwrap_or_else(|| self.definition.storage_index());
         self
     }
 
-    /// The apiVersion in which its objects are stored.
+    /// The apiVersion in which the objects of this resource are stored.
     pub(crate) fn storage_version(&self) -> String {
-        self.api_version(self.definition.storage())
+        self.api_version(self.definition.storage_index())
     }
 
     /// Builds the request that asks the webhook to convert these objects; `None` if there is no webhook.
+    ///
+    /// `api_version` is the target version; by default it is the version of this resource. `id` identifies the request
+    /// within Kagero. `uid` is sent to the webhook, which must repeat it in its answer.
     pub fn conversion_request(
         &self,
         objects: &[Value],
         api_version: Option<&str>,
         (id, uid): (u64, &str),
     ) -> Option<Question> {
-        let converter = self.definition.converter.as_ref()?;
+        let conversion_webhook = self.definition.conversion_webhook.as_ref()?;
         let own_version = self.api_version(self.version_index);
         Some(Question {
             id,
-            server: converter.server.clone(),
+            server: conversion_webhook.server.clone(),
             body: json!({
-                "apiVersion": format!("apiextensions.k8s.io/{}", converter.version),
+                "apiVersion": format!("apiextensions.k8s.io/{}", conversion_webhook.review_version),
                 "kind": "ConversionReview",
                 "request": {
                     "uid": uid,
@@ -134,9 +138,9 @@ impl Resource {
     ) -> Result<(), String> {
         let own_version = self.api_version(self.version_index);
         let converted = self.read_answer(objects, &own_version, uid, answer)?;
-        self.converted.with(|conversions| {
-            for (before, after) in objects.iter().zip(converted) {
-                conversions.insert(content_hash(before), after.to_string().into());
+        self.conversions.with_lock(|conversions| {
+            for (original, conversion) in objects.iter().zip(converted) {
+                conversions.insert(content_hash(original), conversion.to_string().into());
             }
         });
         Ok(())
@@ -144,7 +148,7 @@ impl Resource {
 
     /// Forgets all objects that were converted.
     pub fn clear_conversions(&self) {
-        self.converted.with(BTreeMap::clear);
+        self.conversions.with_lock(BTreeMap::clear);
     }
 
     /// Extracts the converted objects from the webhook's answer. Within `metadata`, only changes of labels and
@@ -159,8 +163,8 @@ impl Resource {
         let kind = &self.definition.kind;
         let failure = |why: &str| {
             let from = objects.first().map(|object| object["apiVersion"].clone());
-            let from = from.unwrap_or_default();
-            format!("conversion webhook for {from}, Kind={kind} failed: {why}")
+            let from_version = from.unwrap_or_default();
+            format!("conversion webhook for {from_version}, Kind={kind} failed: {why}")
         };
         let review = answer.as_ref().map_err(|why| failure(why))?;
         let response = &review["response"];
@@ -173,36 +177,38 @@ impl Resource {
         }
         let converted = response["convertedObjects"].as_array();
         let converted = converted.map_or(&[][..], Vec::as_slice);
-        let is_same_object = |(before, after): (&Value, &Value)| {
-            let same = |field: &str| before["metadata"][field] == after["metadata"][field];
-            after["apiVersion"] == api_version
-                && after["kind"] == before["kind"]
-                && same("name")
-                && same("namespace")
-                && same("uid")
+        let is_same_object = |(original, conversion): (&Value, &Value)| {
+            let is_field_equal =
+                |field: &str| original["metadata"][field] == conversion["metadata"][field];
+            conversion["apiVersion"] == api_version
+                && conversion["kind"] == original["kind"]
+                && is_field_equal("name")
+                && is_field_equal("namespace")
+                && is_field_equal("uid")
         };
         if converted.len() != objects.len() || !objects.iter().zip(converted).all(is_same_object) {
             let why = "it returned other objects than it was asked to convert";
             return Err(failure(why));
         }
         let pairs = objects.iter().zip(converted);
-        let objects_with_metadata = pairs.map(|(before, after)| {
-            let mut object = after.clone();
-            object["metadata"] = before["metadata"].clone();
+        let objects_with_metadata = pairs.map(|(original, conversion)| {
+            let mut object = conversion.clone();
+            object["metadata"] = original["metadata"].clone();
             for field in ["labels", "annotations"] {
-                copy_field(&mut object["metadata"], &after["metadata"], field);
+                copy_field(&mut object["metadata"], &conversion["metadata"], field);
             }
             object
         });
         Ok(objects_with_metadata.collect())
     }
 
-    /// If an object has another version, replaces the object by its cached conversion. Then normalises the object.
+    /// If the object's version is not the version of this resource, replaces the object by its cached conversion. Then
+    /// normalises the object.
     pub(super) fn apply_cached_conversion(&self, object: &mut Value) {
         if object["apiVersion"] != self.api_version(self.version_index) {
             let cached = self
-                .converted
-                .with(|conversions| conversions.get(&content_hash(object)).cloned());
+                .conversions
+                .with_lock(|conversions| conversions.get(&content_hash(object)).cloned());
             let converted = cached.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
             // If there is no conversion, the object stays unchanged and keeps its old apiVersion.
             let Some(mut converted) = converted else {
@@ -214,11 +220,11 @@ impl Resource {
             }
             *object = converted;
         }
-        self.complete(object);
+        self.normalize_converted(object);
     }
 
     /// Brings a converted object into its normal form.
-    pub(crate) fn complete(&self, object: &mut Value) {
+    pub(crate) fn normalize_converted(&self, object: &mut Value) {
         coerce::prune_root(object, self.schema());
         coerce::set_defaults(object, self.schema());
     }
@@ -241,12 +247,12 @@ mod tests {
         Resource {
             definition: Arc::new(Definition::read(&source.to_string().into()).unwrap()),
             version_index: 1,
-            converted: Converted::default(),
+            conversions: ConversionCache::default(),
         }
     }
 
     #[test]
-    fn an_object_is_served_as_it_was_converted() {
+    fn a_client_gets_the_object_that_the_webhook_converted() {
         let resource = resource();
         let object = |version: &str| json!({"apiVersion": version, "kind": "A", "metadata": {"name": "x", "uid": "u"}});
         let stored = object("a.com/v1");
@@ -264,10 +270,10 @@ mod tests {
             Ok(json!({ "response": response }))
         };
         let objects = [stored.clone()];
-        let mut other = converted.clone();
-        other["metadata"]["uid"] = json!("v");
+        let mut with_wrong_uid = converted.clone();
+        with_wrong_uid["metadata"]["uid"] = json!("v");
         resource
-            .cache_conversions(&objects, "q", &answer(&other))
+            .cache_conversions(&objects, "q", &answer(&with_wrong_uid))
             .unwrap_err();
         resource
             .cache_conversions(&objects, "other", &answer(&converted))

@@ -2,14 +2,15 @@
 
 use serde_json::Value;
 
-use super::structure::{Rules, Schema};
+use super::structure::{Constraints, Schema};
 use crate::resource::schema::json::min_encoded_bytes;
 
-/// The memory of a JSON object with few members, in bytes. Its B-tree node always has room for eleven members.
+/// The memory of a JSON object with few members, in bytes. The value is high because the object's B-tree always
+/// allocates room for eleven members.
 const OBJECT_BYTES: usize = 640;
 
-/// The memory that a schema takes, in bytes, without its texts, regular expressions and CEL rules. It can be a hundred
-/// times the size of the schema's JSON.
+/// The memory that a schema takes, in bytes, without its texts, regular expressions and CEL rules. The result can be a
+/// hundred times the size of the schema's JSON.
 pub(super) fn memory_bytes(schema: &Schema) -> usize {
     let properties = schema.properties.iter().map(|(_, property)| property);
     let children = properties
@@ -18,16 +19,20 @@ pub(super) fn memory_bytes(schema: &Schema) -> usize {
     size_of::<Schema>()
         + children.map(memory_bytes).sum::<usize>()
         + schema.default.as_deref().map_or(0, value_bytes)
-        + schema.rules.as_deref().map_or(0, rules_bytes)
+        + schema.constraints.as_deref().map_or(0, constraints_bytes)
 }
 
-fn rules_bytes(rules: &Rules) -> usize {
-    let lists = [&rules.all_of, &rules.any_of, &rules.one_of];
-    let subschemas = lists.into_iter().flatten().chain(&rules.not);
-    size_of::<Rules>()
+fn constraints_bytes(constraints: &Constraints) -> usize {
+    let lists = [
+        &constraints.all_of,
+        &constraints.any_of,
+        &constraints.one_of,
+    ];
+    let subschemas = lists.into_iter().flatten().chain(&constraints.not);
+    size_of::<Constraints>()
         + subschemas.map(memory_bytes).sum::<usize>()
-        + rules.allowed.iter().map(value_bytes).sum::<usize>()
-        + rules.required.len() * size_of::<String>()
+        + constraints.allowed.iter().map(value_bytes).sum::<usize>()
+        + constraints.required.len() * size_of::<String>()
 }
 
 fn value_bytes(value: &Value) -> usize {
@@ -39,24 +44,26 @@ fn value_bytes(value: &Value) -> usize {
     size_of::<Value>() + content_bytes
 }
 
-/// Sets `defaults_bytes` in a schema and in all schemas below it. Returns the most bytes that defaults can add for each
-/// byte of a stored object.
+/// Sets `defaults_bytes` in a schema and in all schemas below it. Returns the worst-case growth: the maximum number of
+/// bytes that defaults can add for each byte of a stored object.
 pub(super) fn measure_defaults(schema: &mut Schema) -> usize {
     let properties = schema.properties.iter_mut().map(|(_, property)| property);
     let children = properties
         .chain(schema.items.as_deref_mut())
         .chain(schema.additional.as_deref_mut());
-    let growth = children.map(measure_defaults).max().unwrap_or(0);
+    let child_growth = children.map(measure_defaults).max().unwrap_or(0);
     let defaults = schema.properties.iter().filter_map(|(name, property)| {
         let default = property.default.as_deref()?;
+        // In JSON, a member also takes two quotes, a colon and a comma.
         let bytes = name.len() + r#""":,"#.len() + min_encoded_bytes(default);
         Some(bytes.saturating_add(added_bytes(default, property)))
     });
     schema.defaults_bytes = defaults.fold(0, usize::saturating_add);
-    growth.max(schema.defaults_bytes / "{}".len())
+    // In the worst case, the stored value is an empty object, which gets all defaults.
+    child_growth.max(schema.defaults_bytes / "{}".len())
 }
 
-/// The most bytes that defaults add to a value.
+/// The maximum number of bytes that defaults can add to this value.
 fn added_bytes(value: &Value, schema: &Schema) -> usize {
     match (value, schema.items.as_deref()) {
         (Value::Object(members), _) => members

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::columns::Column;
-use super::conversion::Converter;
+use super::conversion::ConversionWebhook;
 use super::cost;
 use super::rivals;
 use super::structure::{Schema, SchemaParser};
@@ -20,12 +20,13 @@ use crate::resource::fnv;
 /// A custom resource's definition.
 #[derive(Debug)]
 pub struct Definition {
+    /// The stored JSON from which the definition was parsed.
     source: Bytes,
     /// API group.
     pub group: String,
     /// Kind, e.g. `CronTab`.
     pub kind: String,
-    /// Kind of its lists.
+    /// Kind of a list of its objects, e.g. `CronTabList`.
     pub list_kind: String,
     /// Plural lower-case name.
     pub plural: String,
@@ -44,7 +45,7 @@ pub struct Definition {
     /// Its versions, as the definition lists them.
     pub versions: Vec<Version>,
     /// The webhook that converts objects between versions; `None` if a conversion changes only `apiVersion`.
-    pub(super) converter: Option<Converter>,
+    pub(super) conversion_webhook: Option<ConversionWebhook>,
     schemas: OnceLock<Schemas>,
     fingerprint: OnceLock<u64>,
 }
@@ -59,11 +60,11 @@ pub(super) fn schemas_bytes() -> usize {
 /// The schema of each version.
 #[derive(Debug)]
 struct Schemas {
-    all: Vec<Schema>,
-    /// The memory that they and the definition's JSON take.
+    by_version: Vec<Schema>,
+    /// The memory that the schemas and the definition's JSON take.
     bytes: usize,
-    /// The most bytes that their defaults can add for each byte of a stored object.
-    growth: usize,
+    /// The maximum number of bytes that defaults can add for each byte of a stored object.
+    defaults_growth: usize,
 }
 
 impl Drop for Schemas {
@@ -105,7 +106,7 @@ pub struct Scale {
 }
 
 #[derive(Deserialize)]
-struct Object {
+struct StoredDefinition {
     metadata: Metadata,
     spec: Spec,
     #[serde(default)]
@@ -210,7 +211,7 @@ struct Condition {
 impl Definition {
     /// Reads a stored CRD.
     pub(super) fn read(source: &Bytes) -> Result<Self, serde_json::Error> {
-        let Object {
+        let StoredDefinition {
             metadata,
             spec,
             status,
@@ -230,15 +231,15 @@ impl Definition {
             namespaced: spec.scope == "Namespaced",
             established: status.conditions.iter().any(is_established),
             terminating: metadata.deletion_timestamp.is_some(),
-            converter: Converter::read(&spec.conversion),
+            conversion_webhook: ConversionWebhook::read(&spec.conversion),
             schemas: OnceLock::new(),
             fingerprint: OnceLock::new(),
             group,
         })
     }
 
-    /// Whether it was parsed from exactly this JSON.
-    pub(super) fn is_from(&self, source: &Bytes) -> bool {
+    /// Whether the definition was parsed from exactly this JSON.
+    pub(super) fn is_parsed_from(&self, source: &Bytes) -> bool {
         let is_same_buffer =
             self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
         is_same_buffer || self.source == *source
@@ -265,7 +266,7 @@ impl Definition {
 
     /// A hash of the definition's JSON. All nodes compute the same hash.
     pub fn fingerprint(&self) -> u64 {
-        let hash = || fnv::hash(fnv::OFFSET, &self.source);
+        let hash = || fnv::hash(fnv::INITIAL_STATE, &self.source);
         *self.fingerprint.get_or_init(hash)
     }
 
@@ -275,62 +276,69 @@ impl Definition {
     }
 
     /// The index of the storage version.
-    pub(super) fn storage(&self) -> usize {
-        let at = self.versions.iter().position(|version| version.storage);
-        at.unwrap_or_default()
+    pub(super) fn storage_index(&self) -> usize {
+        let index = self.versions.iter().position(|version| version.storage);
+        index.unwrap_or_default()
     }
 
     /// The indexes of the served versions, the preferred one first.
-    pub(super) fn served(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(super) fn served_indexes(&self) -> impl Iterator<Item = usize> + use<> {
         let mut served: Vec<_> = (0..self.versions.len())
-            .filter(|at| self.versions[*at].served)
-            .map(|at| (rank(&self.versions[at].name), at))
+            .filter(|index| self.versions[*index].served)
+            .map(|index| (version_sort_key(&self.versions[index].name), index))
             .collect();
         served.sort();
-        served.into_iter().map(|(_, at)| at)
+        served.into_iter().map(|(_, index)| index)
     }
 
     /// The schema of each version.
     pub(super) fn schemas(&self) -> &[Schema] {
-        &self.parsed_schemas().all
+        &self.parsed_schemas().by_version
     }
 
-    /// The most bytes that defaults can add for each byte of a stored object.
-    pub(super) fn growth(&self) -> usize {
-        self.parsed_schemas().growth
+    /// The maximum number of bytes that defaults can add for each byte of a stored object.
+    pub(super) fn defaults_growth(&self) -> usize {
+        self.parsed_schemas().defaults_growth
     }
 
     fn parsed_schemas(&self) -> &Schemas {
         self.schemas.get_or_init(|| {
             let object: Value = serde_json::from_slice(&self.source).unwrap_or_default();
             let mut parser = SchemaParser::default();
-            let schema = |at| {
-                let schema = &object["spec"]["versions"][at]["schema"]["openAPIV3Schema"];
+            let schema = |index| {
+                let schema = &object["spec"]["versions"][index]["schema"]["openAPIV3Schema"];
                 parser.parse_root(schema, "")
             };
-            let mut all: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
-            let growth = all
+            let mut by_version: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
+            let defaults_growth = by_version
                 .iter_mut()
                 .map(cost::measure_defaults)
                 .max()
                 .unwrap_or(0);
-            let memory_bytes: usize = all.iter().map(cost::memory_bytes).sum();
+            let memory_bytes: usize = by_version.iter().map(cost::memory_bytes).sum();
             let bytes = self.source.len() + parser.patterns.bytes + memory_bytes;
             SCHEMAS_BYTES.fetch_add(bytes, Ordering::Relaxed);
-            Schemas { all, bytes, growth }
+            Schemas {
+                by_version,
+                bytes,
+                defaults_growth,
+            }
         })
     }
 }
 
 /// The sort key for a group's versions, the preferred one first. Stable versions come before beta and alpha versions,
 /// and higher numbers before lower ones. All other versions follow, ordered by name.
-pub(in crate::resource) fn rank(version: &str) -> (u8, i64, i64, String) {
+///
+/// The key is (stability, negated major number, negated minor number, name). The stability is 0 for stable, 1 for beta,
+/// 2 for alpha and 3 for all other versions.
+pub(in crate::resource) fn version_sort_key(version: &str) -> (u8, i64, i64, String) {
     let parse = || {
         let rest = version.strip_prefix('v')?;
         let end = rest.find(|c: char| !c.is_ascii_digit());
         let (major, stage) = rest.split_at(end.unwrap_or(rest.len()));
         let major: i64 = major.parse().ok()?;
-        let (level, minor) = match stage {
+        let (stability, minor) = match stage {
             "" => (0, "0"),
             stage => match stage.strip_prefix("beta") {
                 Some(minor) => (1, minor),
@@ -342,7 +350,7 @@ pub(in crate::resource) fn rank(version: &str) -> (u8, i64, i64, String) {
         } else {
             minor.parse().ok()?
         };
-        Some((level, -major, -minor, String::new()))
+        Some((stability, -major, -minor, String::new()))
     };
     parse().unwrap_or((3, 0, 0, version.to_owned()))
 }
@@ -377,7 +385,7 @@ impl Version {
         let fields = spec.selectable_fields.into_iter();
         let field = |field: FieldSpec| {
             let path = field.json_path;
-            (path.trim_start_matches('.').to_owned(), pointer(&path))
+            (path.trim_start_matches('.').to_owned(), json_pointer(&path))
         };
         Self {
             served: spec.served,
@@ -385,9 +393,9 @@ impl Version {
             deprecation,
             has_status: spec.subresources.status.is_some(),
             scale: spec.subresources.scale.map(|scale| Scale {
-                spec_replicas: pointer(&scale.spec_replicas_path),
-                status_replicas: pointer(&scale.status_replicas_path),
-                selector: scale.label_selector_path.as_deref().map(pointer),
+                spec_replicas: json_pointer(&scale.spec_replicas_path),
+                status_replicas: json_pointer(&scale.status_replicas_path),
+                selector: scale.label_selector_path.as_deref().map(json_pointer),
             }),
             columns,
             fields: fields.map(field).collect(),
@@ -397,7 +405,7 @@ impl Version {
 }
 
 /// Converts a path such as `.spec.replicas` to a JSON pointer such as `/spec/replicas`.
-fn pointer(path: &str) -> String {
+fn json_pointer(path: &str) -> String {
     path.replace('~', "~0").replace('/', "~1").replace('.', "/")
 }
 
@@ -419,7 +427,7 @@ mod tests {
             "v10beta3",
             "v2",
         ];
-        versions.sort_by_key(|version| rank(version));
+        versions.sort_by_key(|version| version_sort_key(version));
         assert_eq!(
             versions,
             [

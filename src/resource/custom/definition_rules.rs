@@ -8,25 +8,27 @@ use super::json_path::JsonPath;
 use super::structure::SchemaParser;
 use crate::resource::kinds::registry::kinds;
 use crate::resource::request::names;
-use crate::resource::schema::json::{items, non_empty_str, set_default};
-use crate::resource::validate::webhook::client_config;
+use crate::resource::schema::json::{items_mut, non_empty_str, set_default};
+use crate::resource::validate::webhook::check_client_config;
 use crate::resource::validate::{Causes, check_name};
 
 /// A definition must have this annotation if its API group belongs to Kubernetes (`k8s.io`, `kubernetes.io`).
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 /// The maximum number of versions in one definition. The largest known operators define five versions.
 const VERSIONS_MAX: usize = 64;
-/// The maximum number of short names, and also of categories. Discovery repeats them for each version, and each short
-/// name is compared with all names in the API group. Real definitions have up to five.
+/// The maximum number of short names, and also of categories. The limit is needed because discovery repeats both lists
+/// for each version, and each short name is compared with all names in the API group. Real definitions have up to five.
 const ALIASES_MAX: usize = 16;
 /// The maximum number of table columns. Each column's path is evaluated for every object that is shown.
 const COLUMNS_MAX: usize = 64;
 /// The maximum number of fields that selectors may use, as in Kubernetes.
 const SELECTABLE_FIELDS_MAX: usize = 8;
 /// The maximum number of field names in the path of a selectable field or of the subresource `scale`. A write to
-/// `scale` creates one nested object for each name, and the result must stay below `DEPTH_MAX` of `limits.rs`.
+/// `scale` creates one nested object for each name, and the resulting object must not exceed the nesting limit
+/// (`DEPTH_MAX` in `limits.rs`).
 const PATH_FIELDS_MAX: usize = 32;
-/// The maximum length of such a path, in bytes. The path of a selectable field is read for every listed object.
+/// The maximum length in bytes of the path of a selectable field or of the subresource `scale`. The path of a
+/// selectable field is read for every listed object.
 const PATH_BYTES_MAX: usize = 1_024;
 
 pub(in crate::resource) fn default(object: &mut Value) {
@@ -52,7 +54,7 @@ pub(in crate::resource) fn validate(object: &Value, causes: &mut Causes) {
         let detail = "must be spec.names.plural+\".\"+spec.group";
         causes.invalid("metadata.name", &object["metadata"]["name"], detail);
     }
-    self::validate_group(&group, &object["metadata"]["annotations"], causes);
+    validate_group(&group, &object["metadata"]["annotations"], causes);
     match spec["scope"].as_str() {
         None | Some("") => causes.required("spec.scope", ""),
         Some("Cluster" | "Namespaced") => {}
@@ -63,7 +65,7 @@ pub(in crate::resource) fn validate(object: &Value, causes: &mut Causes) {
                       x-kubernetes-preserve-unknown-fields to true in the schema instead";
         causes.invalid("spec.preserveUnknownFields", &json!(true), detail);
     }
-    self::validate_names(&spec["names"], causes);
+    validate_names(&spec["names"], causes);
     validate_conversion(&spec["conversion"], causes);
     validate_versions(&spec["versions"], causes);
 }
@@ -90,7 +92,7 @@ fn validate_conversion(conversion: &Value, causes: &mut Causes) {
         causes.required(format!("{PATH}.webhook.clientConfig"), detail);
     } else {
         let path = format!("{PATH}.webhook.clientConfig");
-        client_config(&webhook["clientConfig"], &path, causes);
+        check_client_config(&webhook["clientConfig"], &path, causes);
     }
     let versions = webhook["conversionReviewVersions"].as_array();
     let is_supported = |version: &Value| version == "v1" || version == "v1beta1";
@@ -133,7 +135,7 @@ fn validate_names(names: &Value, causes: &mut Causes) {
         let path = format!("spec.names.{field}");
         match non_empty_str(&names[field]) {
             None => causes.required(path, ""),
-            Some(name) if field.ends_with("ind") => {
+            Some(name) if matches!(field, "kind" | "listKind") => {
                 check_name(causes, path, &name.to_lowercase(), names::dns_1035_label);
             }
             Some(name) => check_name(causes, path, name, names::dns_1035_label),
@@ -199,7 +201,8 @@ fn validate_versions(versions: &Value, causes: &mut Causes) {
     causes.append(parser.causes);
 }
 
-/// Checks the JSON paths of a version.
+/// Checks the JSON paths in a version's columns, `scale` and selectable fields. `path` is the location of the version
+/// in the definition, for error messages.
 fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
     let columns = version["additionalPrinterColumns"]
         .as_array()
@@ -220,11 +223,12 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
             );
         }
         let types = ["integer", "number", "string", "boolean", "date"];
-        if !types.iter().any(|known| column["type"] == **known) {
+        if !types.iter().any(|name| column["type"] == **name) {
             causes.not_supported(format!("{path}.type"), &column["type"], &types);
         }
     }
     let scale = &version["subresources"]["scale"];
+    // (field, required start of its value, whether the field is required)
     let scale_paths = [
         ("specReplicasPath", ".spec.", true),
         ("statusReplicasPath", ".status.", true),
@@ -274,11 +278,11 @@ fn is_simple_path(path: &str) -> bool {
     path.len() > 1 && path.starts_with('.') && !path.contains(['[', ']', '\\', '*'])
 }
 
-/// Checks the length of `text`, which is a path of field names.
-fn check_path_length(text: &str, path: &str, causes: &mut Causes) {
-    if text.len() > PATH_BYTES_MAX {
+/// Checks the length of `json_path`, which consists of field names. Errors are reported for the field at `path`.
+fn check_path_length(json_path: &str, path: &str, causes: &mut Causes) {
+    if json_path.len() > PATH_BYTES_MAX {
         causes.too_long(path, PATH_BYTES_MAX);
-    } else if text.matches('.').count() > PATH_FIELDS_MAX {
+    } else if json_path.matches('.').count() > PATH_FIELDS_MAX {
         let detail = format!("may have at most {PATH_FIELDS_MAX} field names");
         causes.forbidden(path, &detail);
     }
@@ -322,11 +326,11 @@ pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<S
         let path = format!("spec.versions[{index}].schema.openAPIV3Schema");
         parser.parse_root(&version["schema"]["openAPIV3Schema"], &path);
     }
-    let unknown = parser
+    let unknown_fields = parser
         .unknown_fields
         .iter()
         .map(|path| format!("unknown field {path:?}"));
-    let mut warnings: Vec<String> = unknown.collect();
+    let mut warnings: Vec<String> = unknown_fields.collect();
     if let [first, rest @ ..] = parser.unchecked_rules.as_slice() {
         let more = if rest.is_empty() {
             String::new()
@@ -343,6 +347,6 @@ pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<S
 /// The name of the version in which objects are stored, if the definition has one.
 pub(in crate::resource) fn storage_version(object: &mut Value) -> Option<String> {
     let storage_version =
-        items(&mut object["spec"], "versions").find(|version| version["storage"] == true)?;
+        items_mut(&mut object["spec"], "versions").find(|version| version["storage"] == true)?;
     storage_version["name"].as_str().map(str::to_owned)
 }

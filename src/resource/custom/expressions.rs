@@ -9,11 +9,12 @@ use super::structure::Schema;
 use super::values::type_name;
 use crate::resource::validate::Causes;
 
-/// How many evaluation steps all rules together may take for one object (about 0.3 s). Kubernetes estimates the cost of
-/// a rule when the CustomResourceDefinition is written. Kagero counts the steps while the rule runs.
+/// How many evaluation steps all rules together may take for one object (about 0.3 s). Unlike Kubernetes, Kagero does
+/// not estimate the cost of a rule when the CustomResourceDefinition is written. It only counts the steps while the
+/// rule runs.
 const STEPS_MAX: usize = 5_000_000;
 /// Writing this many bytes of an error message counts as one step.
-const STEP_BYTES: usize = 4;
+const BYTES_PER_STEP: usize = 4;
 
 /// Adds a cause for each violated rule. `before` is the object before the update. As in Kubernetes, an unchanged value
 /// is checked only by transition rules, which are the rules that use `oldSelf`.
@@ -21,7 +22,7 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
     let mut checker = Checker {
         causes,
         path: String::new(),
-        steps_left: STEPS_MAX,
+        remaining_steps: STEPS_MAX,
         is_unchanged: false,
         has_stopped: false,
     };
@@ -30,16 +31,17 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
 
 struct Checker<'a> {
     causes: &'a mut Causes,
+    /// The path of the current value, such as `spec.ports[0]`.
     path: String,
-    steps_left: usize,
+    remaining_steps: usize,
     /// Whether the value at `path`, or a value that contains it, is unchanged.
     is_unchanged: bool,
-    /// Whether a rule has failed and no steps are left. No more rules are checked then.
+    /// Set when a failure is reported and no steps are left. After that, no more rules are checked.
     has_stopped: bool,
 }
 
 impl Checker<'_> {
-    /// Checks a field or an item.
+    /// Checks a field or an item of the current value. `segment` is the text to append to `path`, such as `.name`.
     fn check_child(
         &mut self,
         segment: std::fmt::Arguments<'_>,
@@ -47,25 +49,25 @@ impl Checker<'_> {
         before: Option<&Value>,
         schema: &Schema,
     ) {
-        let (parent_len, is_unchanged) = (self.path.len(), self.is_unchanged);
+        let (parent_len, is_parent_unchanged) = (self.path.len(), self.is_unchanged);
         self.path
             .write_fmt(segment)
             .expect("a string can always be written to");
         self.check_value(value, before, schema);
         self.path.truncate(parent_len);
-        self.is_unchanged = is_unchanged;
+        self.is_unchanged = is_parent_unchanged;
     }
 
     fn check_value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
-        if !schema.has_expressions || value.is_null() || self.has_stopped {
+        if !schema.has_cel_rules || value.is_null() || self.has_stopped {
             return;
         }
         self.is_unchanged = self.is_unchanged || before == Some(value);
-        for rule in &schema.expressions {
-            if self.is_unchanged && !rule.is_transition {
+        for rule in &schema.cel_rules {
+            if self.is_unchanged && !rule.uses_old_self {
                 continue;
             }
-            if let Some(message) = rule.check(value, before, &mut self.steps_left) {
+            if let Some(message) = rule.check(value, before, &mut self.remaining_steps) {
                 self.report(rule, value, &message);
                 if self.has_stopped {
                     return;
@@ -97,10 +99,10 @@ impl Checker<'_> {
     }
 
     fn report(&mut self, rule: &Rule, value: &Value, message: &str) {
-        let field = format!("{}{}", self.path, rule.field);
-        let steps = (field.len() + message.len()) / STEP_BYTES;
-        self.steps_left = self.steps_left.saturating_sub(steps);
-        self.has_stopped = self.steps_left == 0;
+        let field = format!("{}{}", self.path, rule.field_path);
+        let steps = (field.len() + message.len()) / BYTES_PER_STEP;
+        self.remaining_steps = self.remaining_steps.saturating_sub(steps);
+        self.has_stopped = self.remaining_steps == 0;
         let field = field.trim_start_matches('.');
         match rule.reason.as_str() {
             "FieldValueRequired" => self.causes.required(field, message),

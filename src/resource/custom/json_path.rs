@@ -18,12 +18,15 @@ enum Step {
     Field(String),
     /// `[start:end]`, where `end` is exclusive. Negative numbers count from the end of the list.
     Slice(Option<i64>, Option<i64>),
+    /// `[index]`. A negative index counts from the end of the list.
     Element(i64),
-    All,
+    /// `[*]` or `.*`.
+    Wildcard,
+    /// `[?(@.path == value)]`, which selects items of a list.
     Filter {
         path: JsonPath,
         /// The operator and the value to compare with. If `None`, the path only has to exist.
-        compare: Option<(Operator, Value)>,
+        comparison: Option<(Operator, Value)>,
     },
 }
 
@@ -67,7 +70,7 @@ impl JsonPath {
                     // The field name may be empty only in `.[0]`, and in the path `.`, which means the whole object.
                     "" if after.starts_with('[') || after.is_empty() && steps.is_empty() => {}
                     "" => return None,
-                    "*" => steps.push(Step::All),
+                    "*" => steps.push(Step::Wildcard),
                     _ => steps.push(Step::Field(name)),
                 }
                 after
@@ -82,7 +85,8 @@ impl JsonPath {
     }
 }
 
-/// Parses a field name, up to the next step. A backslash escapes the next character.
+/// Parses a field name up to the next step, and returns it with the rest of the text. A backslash escapes the next
+/// character.
 fn parse_field(text: &str) -> (String, &str) {
     let mut name = String::new();
     let mut chars = text.char_indices();
@@ -112,9 +116,10 @@ fn closing_bracket(text: &str) -> Option<usize> {
     None
 }
 
+/// Parses the text between `[` and `]`.
 fn parse_bracket(text: &str) -> Option<Step> {
     if text == "*" {
-        return Some(Step::All);
+        return Some(Step::Wildcard);
     }
     if let Some(condition) = text.strip_prefix("?(") {
         return parse_filter(condition.strip_suffix(')')?.trim());
@@ -127,24 +132,24 @@ fn parse_bracket(text: &str) -> Option<Step> {
         text => text.parse().ok().map(Some),
     };
     match text.split_once(':') {
-        Some((first, last)) => Some(Step::Slice(parse_bound(first)?, parse_bound(last)?)),
+        Some((start, end)) => Some(Step::Slice(parse_bound(start)?, parse_bound(end)?)),
         None => text.parse().ok().map(Step::Element),
     }
 }
 
 fn parse_filter(text: &str) -> Option<Step> {
-    let comparison = OPERATORS.iter().find_map(|(symbol, operator)| {
+    let parts = OPERATORS.iter().find_map(|(symbol, operator)| {
         let (path, literal) = text.split_once(symbol)?;
         Some((path, Some((*operator, parse_literal(literal.trim())?))))
     });
-    let (path, compare) = comparison.unwrap_or((text, None));
+    let (path, comparison) = parts.unwrap_or((text, None));
     let path = path.trim().strip_prefix('@')?;
     let path = if path.is_empty() {
         JsonPath::default()
     } else {
         JsonPath::parse(path)?
     };
-    Some(Step::Filter { path, compare })
+    Some(Step::Filter { path, comparison })
 }
 
 /// Parses a quoted string, a number, `true`, `false` or `null`.
@@ -169,37 +174,38 @@ fn find<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
     let find_in = |items: &'a [Value]| items.iter().find_map(|item| find(rest, item));
     match (step, value) {
         (Step::Field(name), Value::Object(members)) => find(rest, members.get(name)?),
-        (Step::All, Value::Array(items)) => find_in(items),
-        (Step::All, Value::Object(members)) => {
+        (Step::Wildcard, Value::Array(items)) => find_in(items),
+        (Step::Wildcard, Value::Object(members)) => {
             members.values().find_map(|member| find(rest, member))
         }
         (Step::Element(index), Value::Array(items)) => {
             find(rest, items.get(absolute_index(*index, items.len()))?)
         }
-        (Step::Slice(first, last), Value::Array(items)) => {
-            let first = first.map_or(0, |index| absolute_index(index, items.len()));
-            let last = last.map_or(items.len(), |index| absolute_index(index, items.len()));
-            find_in(items.get(first..last.min(items.len()))?)
+        (Step::Slice(start, end), Value::Array(items)) => {
+            let start = start.map_or(0, |index| absolute_index(index, items.len()));
+            let end = end.map_or(items.len(), |index| absolute_index(index, items.len()));
+            find_in(items.get(start..end.min(items.len()))?)
         }
-        (Step::Filter { path, compare }, Value::Array(items)) => items
+        (Step::Filter { path, comparison }, Value::Array(items)) => items
             .iter()
-            .filter(|item| matches_filter(path, compare.as_ref(), item))
+            .filter(|item| matches_filter(path, comparison.as_ref(), item))
             .find_map(|item| find(rest, item)),
         _ => None,
     }
 }
 
+/// Converts an index that may be negative (counted from the end) to an index from the start.
 fn absolute_index(index: i64, item_count: usize) -> usize {
     let from_end =
         || item_count.saturating_sub(usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX));
     usize::try_from(index).unwrap_or_else(|_| from_end())
 }
 
-fn matches_filter(path: &JsonPath, compare: Option<&(Operator, Value)>, item: &Value) -> bool {
+fn matches_filter(path: &JsonPath, comparison: Option<&(Operator, Value)>, item: &Value) -> bool {
     let Some(found) = path.find(item) else {
         return false;
     };
-    let Some((operator, literal)) = compare else {
+    let Some((operator, literal)) = comparison else {
         return true;
     };
     let ordering = match (found, literal) {

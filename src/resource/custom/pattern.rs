@@ -14,8 +14,8 @@ const SIZE_LIMITS: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 /// The memory limit, in bytes, for all regular expressions of one CustomResourceDefinition, including those in CEL
 /// rules. Most definitions have fewer than ten different expressions.
 const TOTAL_BYTES_MAX: usize = 4 << 20;
-/// After this many invalid expressions, the other expressions of a definition are not compiled. Each attempt takes up
-/// to a millisecond, and an error lists no more causes than this.
+/// After this many invalid expressions, the remaining expressions of a definition are not compiled. Each attempt takes
+/// up to a millisecond, and an error response could not list more failures anyway.
 const FAILURES_MAX: usize = 100;
 /// Estimated memory for one instruction of a compiled expression.
 const INSTRUCTION_BYTES: usize = 32;
@@ -25,6 +25,7 @@ const INSTRUCTION_BYTES: usize = 32;
 pub struct Pattern {
     pub(super) text: String,
     regex: Regex,
+    /// The estimated memory of the compiled expression.
     bytes: usize,
 }
 
@@ -49,8 +50,10 @@ impl Pattern {
     }
 }
 
-/// The regular expressions of one definition. Equal expressions are compiled only once, because some definitions
-/// repeat the same expression (the one for resource quantities) a thousand times.
+/// The regular expressions of one definition. Equal expressions are compiled only once, because some definitions repeat
+/// the same expression (the one for resource quantities) a thousand times.
+///
+/// The CEL parser also counts the memory of its rules here (see `reserve`), so both share one limit.
 #[derive(Debug, Default)]
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
@@ -82,17 +85,18 @@ impl Patterns {
     }
 
     fn compile_new(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
-        let translated = translate(text);
+        let translated = translate_go_syntax(text);
         let compile_within = |size: &usize| {
             let regex = RegexBuilder::new(&translated).size_limit(*size).build();
             regex.map(|regex| (regex, *size))
         };
-        let mut built = compile_within(&SIZE_LIMITS[0]);
+        let mut result = compile_within(&SIZE_LIMITS[0]);
         for size in &SIZE_LIMITS[1..] {
-            built = built.or_else(|_| compile_within(size));
+            result = result.or_else(|_| compile_within(size));
         }
-        let (regex, bytes) = built.map_err(|error| error.to_string())?;
-        // Matching keeps the position of each named group for each instruction. The whole match counts as one group.
+        let (regex, bytes) = result.map_err(|error| error.to_string())?;
+        // Matching stores the position of each capturing group for each instruction, so the memory grows with the
+        // number of groups. `captures_len` counts the whole match as one group.
         self.reserve(bytes * regex.captures_len())?;
         let text = text.to_owned();
         let pattern = Arc::new(Pattern {
@@ -106,9 +110,9 @@ impl Patterns {
 }
 
 /// Translates Go's syntax to the syntax of `regex-lite`. Inside a character class, Go reads `[`, `&&`, `--` and `~~` as
-/// literals, but `regex-lite` needs a backslash before them. Groups without a name become groups that do not capture,
-/// because nothing reads their text, and capturing takes much memory.
-fn translate(text: &str) -> String {
+/// literals, but `regex-lite` needs a backslash before them. Unnamed groups become non-capturing groups, because
+/// nothing reads the captured text, and capturing takes much memory.
+fn translate_go_syntax(text: &str) -> String {
     let mut translated = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
     let mut in_class = false;
@@ -133,6 +137,7 @@ fn translate(text: &str) -> String {
                 }
                 continue;
             }
+            // A named class such as `[:alpha:]` is copied unchanged.
             '[' if chars.peek() == Some(&':') => {
                 translated.push(c);
                 for c in chars.by_ref() {
@@ -197,11 +202,11 @@ mod tests {
     #[test]
     fn groups_do_not_multiply_the_memory_for_matching() {
         let mut patterns = Patterns::default();
-        let unnamed = patterns.compile(&"()".repeat(2_000)).unwrap();
-        assert_eq!(unnamed.regex.captures_len(), 1);
+        let unnamed_groups = patterns.compile(&"()".repeat(2_000)).unwrap();
+        assert_eq!(unnamed_groups.regex.captures_len(), 1);
         assert!(patterns.compile(r"^[(]\((?P<a>b)$").unwrap().matches("((b"));
-        let named: Vec<String> = (0..1_000).map(|n| format!("(?P<g{n}>)")).collect();
-        assert!(patterns.compile(&named.concat()).is_err());
+        let named_groups: Vec<String> = (0..1_000).map(|n| format!("(?P<g{n}>)")).collect();
+        assert!(patterns.compile(&named_groups.concat()).is_err());
     }
 
     #[test]

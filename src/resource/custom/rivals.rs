@@ -1,7 +1,7 @@
 //! [`Names`]: the names of a CustomResourceDefinition. No other definition in the same API group may use these names.
 
-/// Pairs of (reason, name). If another definition already uses the name, the condition `NamesAccepted` reports the
-/// reason.
+/// The names of a definition, as pairs of (reason, name). The reason, such as `PluralConflict`, is what the condition
+/// `NamesAccepted` reports if another definition already uses the name.
 #[derive(Clone, Debug)]
 pub struct Names<'a>(Vec<(&'static str, &'a str)>);
 
@@ -27,11 +27,11 @@ impl<'a> Names<'a> {
     /// Returns the first name that `other` also uses, as (reason, name). Kinds are compared only with kinds, and resource
     /// names (plural, singular, short) only with resource names.
     pub fn find_conflict(&self, other: &Names<'_>) -> Option<(&'static str, &'a str)> {
-        let is_kind = |reason: &str| reason.ends_with("KindConflict");
+        let is_reason_for_kind = |reason: &str| reason.ends_with("KindConflict");
         let is_taken = |(reason, name): &&(&'static str, &'a str)| {
-            let mut others = other.0.iter();
-            others.any(|(other_reason, other_name)| {
-                other_name == name && is_kind(other_reason) == is_kind(reason)
+            let mut other_names = other.0.iter();
+            other_names.any(|(other_reason, other_name)| {
+                other_name == name && is_reason_for_kind(other_reason) == is_reason_for_kind(reason)
             })
         };
         self.0.iter().find(is_taken).copied()

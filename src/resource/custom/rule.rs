@@ -12,20 +12,23 @@ use crate::resource::cel::{self, CompileError, Program, Val};
 #[derive(Debug)]
 pub(super) struct Rule {
     program: Program,
+    /// The source of the rule on one line, for error messages.
     text: String,
     message: Option<String>,
+    /// The rule's `messageExpression`, which computes the error message.
     message_program: Option<Program>,
+    /// The type of the error to report, such as `FieldValueForbidden`.
     pub(super) reason: String,
     /// The rule's `fieldPath`: the field that an error is reported for, relative to the checked value.
-    pub(super) field: String,
+    pub(super) field_path: String,
     /// Whether the rule compares with the previous value (`oldSelf`). Kubernetes calls this a "transition rule".
-    pub(super) is_transition: bool,
+    pub(super) uses_old_self: bool,
     /// Whether the rule also runs when there is no previous value (`optionalOldSelf`).
     is_old_self_optional: bool,
 }
 
 impl Rule {
-    /// Reads a rule.
+    /// Parses one item of `x-kubernetes-validations`.
     pub(super) fn read(rule: &Value, patterns: &mut Patterns) -> Result<Self, CompileError> {
         let text = |field: &str| rule[field].as_str().unwrap_or_default();
         let message = Some(text("message").to_owned()).filter(|message| !message.is_empty());
@@ -33,7 +36,7 @@ impl Rule {
         let program = Program::parse(text("rule"), patterns)?;
         let is_old_self_optional = rule["optionalOldSelf"] == true;
         Ok(Self {
-            is_transition: program.uses("oldSelf"),
+            uses_old_self: program.uses("oldSelf"),
             program,
             text: text("rule").trim().replace('\n', " "),
             message,
@@ -41,18 +44,19 @@ impl Rule {
                 .map(|text| Program::parse(text, patterns))
                 .transpose()?,
             reason: text("reason").to_owned(),
-            field: text("fieldPath").to_owned(),
+            field_path: text("fieldPath").to_owned(),
             is_old_self_optional,
         })
     }
 
+    /// The values of the CEL variables `self` and `oldSelf`.
     fn variables<'a>(
         &self,
         value: &'a Value,
         before: Option<&'a Value>,
     ) -> BTreeMap<&'a str, Val<'a>> {
-        let mut variables = BTreeMap::from([("self", cel::object(value))]);
-        let before = before.map(cel::object);
+        let mut variables = BTreeMap::from([("self", cel::from_json(value))]);
+        let before = before.map(cel::from_json);
         if self.is_old_self_optional {
             variables.insert("oldSelf", Val::Optional(before.map(Rc::new)));
         } else if let Some(before) = before {
@@ -61,24 +65,27 @@ impl Rule {
         variables
     }
 
-    /// The error message if the value violates the rule; `None` otherwise.
+    /// The error message if the value violates the rule; `None` otherwise. `before` is the value before the update.
     pub(super) fn check(
         &self,
         value: &Value,
         before: Option<&Value>,
-        steps_left: &mut usize,
+        remaining_steps: &mut usize,
     ) -> Option<String> {
-        if self.is_transition && !self.is_old_self_optional && before.is_none() {
+        if self.uses_old_self && !self.is_old_self_optional && before.is_none() {
             return None;
         }
-        match self.program.run(self.variables(value, before), steps_left) {
+        match self
+            .program
+            .run(self.variables(value, before), remaining_steps)
+        {
             Ok(Val::Bool(true)) => return None,
             Ok(Val::Bool(false)) => {}
             Ok(_) => return Some(format!("{}: the rule is neither true nor false", self.text)),
             Err(why) => return Some(format!("{}: {why}", self.text)),
         }
         let computed_message = self.message_program.as_ref().and_then(|program| {
-            match program.run(self.variables(value, before), steps_left) {
+            match program.run(self.variables(value, before), remaining_steps) {
                 Ok(Val::Text(text)) if !text.trim().is_empty() => Some(text.to_string()),
                 _ => None,
             }

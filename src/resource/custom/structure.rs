@@ -1,8 +1,9 @@
 //! [`Schema`]: the structural schema of a custom resource. This file parses and validates it from `openAPIV3Schema`.
 //!
-//! A structural schema declares each field and its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. This
-//! makes it possible to recognise unknown fields. Error messages are the same as in Kubernetes. Titles, descriptions
-//! and examples are not kept here; `discovery` takes them from the JSON of the CustomResourceDefinition.
+//! A structural schema declares each field and its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. (The
+//! schemas inside these four keywords are called *subschemas*.) This makes it possible to recognise unknown fields.
+//! Error messages are the same as in Kubernetes. Titles, descriptions and examples are not kept here; `discovery` takes
+//! them from the JSON of the CustomResourceDefinition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,12 +31,12 @@ const WARNINGS_MAX: usize = 100;
 )]
 #[derive(Debug, Default)]
 pub struct Schema {
-    /// The JSON type; `None` inside of `allOf` and the like, and where any type is allowed.
+    /// The JSON type; `None` in a subschema, and where any type is allowed.
     pub(super) ty: Option<Type>,
     pub(super) nullable: bool,
     pub(super) int_or_string: bool,
     pub(super) preserves_unknown: bool,
-    /// The value is a whole Kubernetes object.
+    /// Whether the value is a whole Kubernetes object (`x-kubernetes-embedded-resource`).
     pub(super) embedded: bool,
     /// Sorted by name.
     pub(super) properties: Box<[(Box<str>, Schema)]>,
@@ -44,18 +45,18 @@ pub struct Schema {
     pub(in crate::resource) items: Option<Box<Schema>>,
     pub(in crate::resource) default: Option<Box<Value>>,
     /// The indexes of the properties that have a default.
-    pub(super) defaults: Box<[usize]>,
-    /// About how many bytes these defaults add to an empty object. `cost.rs` sets it.
+    pub(super) indexes_with_default: Box<[usize]>,
+    /// Roughly how many bytes the defaults of the properties add to an empty object. `cost.rs` sets this field.
     pub(super) defaults_bytes: usize,
     /// Whether any nested schema has a default.
     pub(super) has_defaults: bool,
     pub(in crate::resource) ownership: Ownership,
-    /// Rules in CEL.
-    pub(super) expressions: Vec<Rule>,
+    /// `x-kubernetes-validations`.
+    pub(super) cel_rules: Vec<Rule>,
     /// Whether this schema or a nested one has CEL rules.
-    pub(super) has_expressions: bool,
-    /// Other rules for the value; most fields have none.
-    pub(super) rules: Option<Box<Rules>>,
+    pub(super) has_cel_rules: bool,
+    /// `None` if the value has no constraints, as is the case for most fields.
+    pub(super) constraints: Option<Box<Constraints>>,
 }
 
 /// A JSON type.
@@ -93,15 +94,15 @@ pub(in crate::resource) enum Ownership {
     Default,
     /// The whole list or map has one owner.
     Atomic,
-    /// Each scalar is in the list once.
+    /// The list is a set of scalars. Each item is owned separately.
     Set,
-    /// Each object is in the list once, identified by these fields.
+    /// The items of the list are objects that these fields identify. Each item is owned separately.
     Map(Vec<String>),
 }
 
 impl Ownership {
     /// The key that identifies an item in its list; `None` if the list has no keys.
-    pub(super) fn identity(&self, item: &Value) -> Option<Value> {
+    pub(super) fn item_key(&self, item: &Value) -> Option<Value> {
         match self {
             Self::Set => Some(item.clone()),
             Self::Map(keys) => {
@@ -118,18 +119,19 @@ impl Ownership {
         items: &'a [Value],
         before: Option<&'a Value>,
     ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
-        let identity = |item| Some(self.identity(item)?.to_string());
+        let item_key = |item| Some(self.item_key(item)?.to_string());
         let old_items = before.and_then(Value::as_array).into_iter().flatten();
-        let old_items = old_items.filter_map(|item| Some((identity(item)?, item)));
+        let old_items = old_items.filter_map(|item| Some((item_key(item)?, item)));
         let old_items: BTreeMap<_, _> = old_items.collect();
-        let find = move |item| old_items.get(&identity(item)?).copied();
+        let find = move |item| old_items.get(&item_key(item)?).copied();
         items.iter().map(move |item| (item, find(item)))
     }
 }
 
-/// Rules for a value.
+/// The OpenAPI keywords that restrict a value. `allowed` is the keyword `enum`. `length`, `items` and `members` are
+/// pairs of (minimum, maximum) for the size of a string, a list and an object.
 #[derive(Debug, Default)]
-pub(super) struct Rules {
+pub(super) struct Constraints {
     pub required: Vec<String>,
     pub allowed: Vec<Value>,
     pub format: Option<String>,
@@ -165,7 +167,7 @@ const FORBIDDEN_KEYWORDS: [&str; 6] = [
     "deprecated",
     "patternProperties",
 ];
-/// Fields that are forbidden under `allOf` and the like.
+/// Keywords that are forbidden in a subschema, each with its error message.
 const STRUCTURAL_ONLY_KEYWORDS: [(&str, &str); 10] = [
     ("type", "must be empty to be structural"),
     ("additionalProperties", "must be undefined to be structural"),
@@ -199,8 +201,8 @@ enum SchemaPosition {
     Items,
     /// `properties`, `additionalProperties`.
     Field,
-    /// Under `allOf` and the like.
-    Rule,
+    /// Anywhere inside `allOf`, `anyOf`, `oneOf` or `not`.
+    Subschema,
 }
 
 /// Reads the schemas of a definition.
@@ -235,63 +237,72 @@ impl SchemaParser {
             ownership: self.parse_ownership(members, path),
             ..Schema::default()
         };
-        let mut rules = Rules::default();
-        let mut has_rules = false;
+        let mut constraints = Constraints::default();
+        let mut has_constraints = false;
         for (name, value) in members {
-            let at = || format!("{path}.{name}");
+            let key_path = || format!("{path}.{name}");
             match name.as_str() {
-                "type" => schema.ty = self.parse_type(value, &at()),
-                "properties" => schema.properties = self.parse_properties(value, &at(), pos),
+                "type" => schema.ty = self.parse_type(value, &key_path()),
+                "properties" => schema.properties = self.parse_properties(value, &key_path(), pos),
                 "items" if value.is_array() => {
                     self.causes
-                        .forbidden(at(), "items must be a schema object and not an array");
+                        .forbidden(key_path(), "items must be a schema object and not an array");
                 }
                 "items" => {
                     let items_pos = child_position(pos, SchemaPosition::Items);
-                    schema.items = Some(Box::new(self.read(value, &at(), items_pos)));
+                    schema.items = Some(Box::new(self.read(value, &key_path(), items_pos)));
                 }
                 "additionalProperties" => {
-                    schema.additional = self.parse_additional(value, &at(), pos);
+                    schema.additional = self.parse_additional(value, &key_path(), pos);
                 }
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
-                "x-kubernetes-validations" => schema.expressions = self.parse_cel(value, &at()),
+                "x-kubernetes-validations" => {
+                    schema.cel_rules = self.parse_cel_rules(value, &key_path())
+                }
                 "uniqueItems" if *value == json!(true) => {
                     let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-                    self.causes.forbidden(at(), detail);
+                    self.causes.forbidden(key_path(), detail);
                 }
                 name if FORBIDDEN_KEYWORDS.contains(&name) => {
                     self.causes
-                        .forbidden(at(), &format!("{name} is not supported"));
+                        .forbidden(key_path(), &format!("{name} is not supported"));
                 }
                 name if name.starts_with("x-kubernetes-") || DOC_KEYWORDS.contains(&name) => {}
                 "nullable" | "uniqueItems" => {}
-                _ => has_rules |= self.parse_constraint(&mut rules, name, value, &at(), members),
+                _ => {
+                    has_constraints |=
+                        self.parse_constraint(&mut constraints, name, value, &key_path(), members)
+                }
             }
         }
-        if has_rules {
-            schema.rules = Some(Box::new(rules));
+        if has_constraints {
+            schema.constraints = Some(Box::new(constraints));
         }
-        schema.has_expressions =
-            schema.any_child(|inner| inner.has_expressions) || !schema.expressions.is_empty();
+        schema.has_cel_rules =
+            schema.any_child(|inner| inner.has_cel_rules) || !schema.cel_rules.is_empty();
         schema.has_defaults =
             schema.any_child(|inner| inner.has_defaults || inner.default.is_some());
         let properties = schema.properties.iter().enumerate();
         let defaults = properties.filter(|(_, (_, property))| property.default.is_some());
-        schema.defaults = defaults.map(|(index, _)| index).collect();
-        if pos == SchemaPosition::Rule {
-            for (name, detail) in STRUCTURAL_ONLY_KEYWORDS {
-                let is_set = members.get(name).is_some_and(|value| !is_zero(value));
-                if is_set && !is_int_or_string_rule(members, path) {
-                    self.causes.forbidden(format!("{path}.{name}"), detail);
-                }
-            }
+        schema.indexes_with_default = defaults.map(|(index, _)| index).collect();
+        if pos == SchemaPosition::Subschema {
+            self.check_subschema_keywords(members, path);
         } else {
             self.check_consistency(&schema, path, pos);
         }
         schema
     }
 
-    fn parse_cel(&mut self, value: &Value, path: &str) -> Vec<Rule> {
+    fn check_subschema_keywords(&mut self, members: &Map<String, Value>, path: &str) {
+        for (name, detail) in STRUCTURAL_ONLY_KEYWORDS {
+            let is_set = members.get(name).is_some_and(|value| !is_unset(value));
+            if is_set && !is_int_or_string_subschema(members, path) {
+                self.causes.forbidden(format!("{path}.{name}"), detail);
+            }
+        }
+    }
+
+    fn parse_cel_rules(&mut self, value: &Value, path: &str) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (index, rule) in value.as_array().into_iter().flatten().enumerate() {
             match Rule::read(rule, &mut self.patterns) {
@@ -312,7 +323,7 @@ impl SchemaParser {
         rules
     }
 
-    /// Checks the rules that involve several parts of a schema.
+    /// Checks that the keywords of a schema fit together.
     fn check_consistency(&mut self, schema: &Schema, path: &str, pos: SchemaPosition) {
         let type_path = format!("{path}.type");
         let is_type_optional = schema.int_or_string || schema.preserves_unknown;
@@ -384,7 +395,7 @@ impl SchemaParser {
 
     fn parse_type(&mut self, value: &Value, path: &str) -> Option<Type> {
         let name = value.as_str().unwrap_or_default();
-        let found = Type::ALL.iter().find(|(known, _)| *known == name);
+        let found = Type::ALL.iter().find(|(type_name, _)| *type_name == name);
         if found.is_none() && !name.is_empty() || !value.is_string() {
             let names = Type::ALL.map(|(name, _)| name);
             self.causes.not_supported(path, value, &names);
@@ -400,7 +411,7 @@ impl SchemaParser {
     ) -> Box<[(Box<str>, Schema)]> {
         let pos = child_position(pos, SchemaPosition::Field);
         let members = value.as_object().into_iter().flatten();
-        // A `Map` is sorted by its keys.
+        // A JSON `Map` iterates in key order, so the result is sorted by name.
         let properties = members.map(|(name, schema)| {
             let schema = self.read(schema, &format!("{path}[{name}]"), pos);
             (name.as_str().into(), schema)
@@ -469,7 +480,7 @@ impl SchemaParser {
     /// Parses one keyword that constrains the value. Returns false if it adds no constraint.
     fn parse_constraint(
         &mut self,
-        rules: &mut Rules,
+        constraints: &mut Constraints,
         name: &str,
         value: &Value,
         path: &str,
@@ -479,35 +490,35 @@ impl SchemaParser {
         match name {
             "required" => {
                 let names = value.as_array().into_iter().flatten();
-                rules.required = names.filter_map(Value::as_str).map(str::to_owned).collect();
+                constraints.required = names.filter_map(Value::as_str).map(str::to_owned).collect();
             }
-            "enum" => rules.allowed = value.as_array().cloned().unwrap_or_default(),
-            "format" => rules.format = value.as_str().map(str::to_owned),
+            "enum" => constraints.allowed = value.as_array().cloned().unwrap_or_default(),
+            "format" => constraints.format = value.as_str().map(str::to_owned),
             "pattern" => match self.patterns.compile(value.as_str().unwrap_or_default()) {
-                Ok(pattern) => rules.pattern = Some(pattern),
+                Ok(pattern) => constraints.pattern = Some(pattern),
                 Err(why) => {
                     let detail = format!("must be a valid regular expression, but isn't: {why}");
                     self.causes.invalid(path, value, &detail);
                 }
             },
             "minimum" => {
-                rules.minimum = value.as_f64().map(|min| (min, is_set("exclusiveMinimum")));
+                constraints.minimum = value.as_f64().map(|min| (min, is_set("exclusiveMinimum")));
             }
             "maximum" => {
-                rules.maximum = value.as_f64().map(|max| (max, is_set("exclusiveMaximum")));
+                constraints.maximum = value.as_f64().map(|max| (max, is_set("exclusiveMaximum")));
             }
             "exclusiveMinimum" | "exclusiveMaximum" => return false,
-            "multipleOf" => rules.multiple_of = value.as_f64().filter(|factor| *factor > 0.0),
-            "minLength" => rules.length.0 = value.as_u64(),
-            "maxLength" => rules.length.1 = value.as_u64(),
-            "minItems" => rules.items.0 = value.as_u64(),
-            "maxItems" => rules.items.1 = value.as_u64(),
-            "minProperties" => rules.members.0 = value.as_u64(),
-            "maxProperties" => rules.members.1 = value.as_u64(),
-            "allOf" => rules.all_of = self.parse_subschemas(value, path),
-            "anyOf" => rules.any_of = self.parse_subschemas(value, path),
-            "oneOf" => rules.one_of = self.parse_subschemas(value, path),
-            "not" => rules.not = Some(self.read(value, path, SchemaPosition::Rule)),
+            "multipleOf" => constraints.multiple_of = value.as_f64().filter(|factor| *factor > 0.0),
+            "minLength" => constraints.length.0 = value.as_u64(),
+            "maxLength" => constraints.length.1 = value.as_u64(),
+            "minItems" => constraints.items.0 = value.as_u64(),
+            "maxItems" => constraints.items.1 = value.as_u64(),
+            "minProperties" => constraints.members.0 = value.as_u64(),
+            "maxProperties" => constraints.members.1 = value.as_u64(),
+            "allOf" => constraints.all_of = self.parse_subschemas(value, path),
+            "anyOf" => constraints.any_of = self.parse_subschemas(value, path),
+            "oneOf" => constraints.one_of = self.parse_subschemas(value, path),
+            "not" => constraints.not = Some(self.read(value, path, SchemaPosition::Subschema)),
             _ => {
                 if self.unknown_fields.len() < WARNINGS_MAX {
                     self.unknown_fields.push(path.to_owned());
@@ -521,26 +532,26 @@ impl SchemaParser {
     fn parse_subschemas(&mut self, value: &Value, path: &str) -> Vec<Schema> {
         let items = value.as_array().into_iter().flatten().enumerate();
         let schemas = items.map(|(index, item)| {
-            self.read(item, &format!("{path}[{index}]"), SchemaPosition::Rule)
+            self.read(item, &format!("{path}[{index}]"), SchemaPosition::Subschema)
         });
         schemas.collect()
     }
 }
 
-fn child_position(pos: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
-    if pos == SchemaPosition::Rule {
-        pos
-    } else {
-        next
+/// The children of a subschema count as subschemas too.
+fn child_position(parent: SchemaPosition, child: SchemaPosition) -> SchemaPosition {
+    match parent {
+        SchemaPosition::Subschema => parent,
+        _ => child,
     }
 }
 
-fn is_zero(value: &Value) -> bool {
+fn is_unset(value: &Value) -> bool {
     matches!(value, Value::Null | Value::Bool(false)) || value == ""
 }
 
 /// Whether this is an item of `anyOf: [{type: integer}, {type: string}]`, which is allowed for int-or-string values.
-fn is_int_or_string_rule(members: &Map<String, Value>, path: &str) -> bool {
+fn is_int_or_string_subschema(members: &Map<String, Value>, path: &str) -> bool {
     let last_segment = path.rsplit('.').next().unwrap_or_default();
     let ty = members.get("type").and_then(Value::as_str);
     last_segment.starts_with("anyOf[")
@@ -563,7 +574,7 @@ impl Schema {
     pub(in crate::resource) fn property(&self, name: &str) -> Option<&Self> {
         let index = self
             .properties
-            .binary_search_by(|(known, _)| (**known).cmp(name))
+            .binary_search_by(|(other, _)| (**other).cmp(name))
             .ok()?;
         Some(&self.properties[index].1)
     }

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 /// A resource whose field `spec` has this schema.
-fn with_spec(schema: &Value) -> Resource {
+fn resource_with_spec(schema: &Value) -> Resource {
     let schema = json!({"type": "object", "properties": {"spec": schema}});
     let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
     let names = json!({"kind": "Frog", "plural": "frogs"});
@@ -15,19 +15,20 @@ fn with_spec(schema: &Value) -> Resource {
     Resource {
         definition: Arc::new(Definition::read(&source.to_string().into()).unwrap()),
         version_index: 0,
-        converted: Converted::default(),
+        conversions: ConversionCache::default(),
     }
 }
 
 /// The fields that have errors when `spec` changes from `before` to `after`. If `before` is null, the object is new.
 fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
-    let resource = with_spec(schema);
+    let resource = resource_with_spec(schema);
     let before = (!before.is_null()).then(|| json!({ "spec": before }));
     let mut causes = Causes::default();
     resource.validate(&json!({ "spec": after }), before.as_ref(), &mut causes);
     causes.iter().map(|cause| cause.field.clone()).collect()
 }
 
+/// The schema of a list of a frog's legs. Each leg has a `name`, and a `length` with the given schema.
 fn legs_schema(list_type: &str, length: Value) -> Value {
     let leg =
         json!({"type": "object", "properties": {"name": {"type": "string"}, "length": length}});
@@ -40,13 +41,14 @@ fn legs_schema(list_type: &str, length: Value) -> Value {
 
 #[test]
 fn an_unchanged_item_of_a_keyed_list_is_not_checked_against_a_stricter_schema() {
-    let cel_limit = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self <= 5"}]});
-    for length in [json!({"type": "integer", "maximum": 5}), cel_limit] {
+    let cel_maximum =
+        json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self <= 5"}]});
+    for length_schema in [json!({"type": "integer", "maximum": 5}), cel_maximum] {
         let leg = |name, length| json!({"name": name, "length": length});
         let before = json!([leg("left", 9), leg("right", 1)]);
         let errors_after = |list_type, after| {
             invalid_fields(
-                &legs_schema(list_type, length.clone()),
+                &legs_schema(list_type, length_schema.clone()),
                 before.clone(),
                 after,
             )
@@ -105,15 +107,16 @@ fn only_nullable_items_may_be_null() {
 }
 
 #[test]
-fn long_error_messages_use_up_the_steps_of_a_validation() {
-    let long = "x".repeat(1_000_000);
-    let rule = json!({"rule": "false", "message": long});
+fn long_error_messages_make_validation_stop_early() {
+    let long_text = "x".repeat(1_000_000);
+    let rule = json!({"rule": "false", "message": long_text});
     for item in [
-        json!({"type": "integer", "enum": [long]}),
+        json!({"type": "integer", "enum": [long_text]}),
         json!({"type": "integer", "x-kubernetes-validations": [rule]}),
     ] {
         let list = json!({"type": "array", "items": item});
         let errors = invalid_fields(&list, Value::Null, json!(vec![0; 60]));
+        // All 60 items are invalid, but the step limit is reached before half of them are reported.
         assert!((1..30).contains(&errors.len()), "{}", errors.len());
     }
 }
@@ -122,31 +125,33 @@ fn long_error_messages_use_up_the_steps_of_a_validation() {
 fn the_cache_counts_the_memory_of_schemas_and_keeps_those_in_use() {
     let schema = json!({"type": "object", "enum": vec![json!({"": 0}); 1_000]});
     let mut cache = DefinitionCache {
-        clock: 0,
+        lookup_count: 0,
         definitions: BTreeMap::new(),
     };
     for (last_used, name) in [(1, "watched"), (2, "old"), (3, "new")] {
-        let resource = with_spec(&schema);
+        let resource = resource_with_spec(&schema);
         assert!(resource.load_schema());
         let entry = (last_used, resource.definition);
         cache.definitions.insert(name.to_owned(), entry);
     }
+    // Holding this clone marks the definition as in use, as a watch would.
     let watched = cache.definitions["watched"].1.clone();
     assert!(watched.source().len() < 10_000);
+    // The JSON is small, but the parsed schemas are so large that only one unused definition fits into the limit.
     assert_eq!(cache.evict(1_000_000).len(), 1);
     assert!(!cache.definitions.contains_key("old"));
 }
 
 #[test]
-fn large_defaults_count_as_work_for_reads() {
+fn large_defaults_raise_the_estimated_cost_of_a_read() {
     let list_with_default = |name: &str| {
         let item =
             json!({"type": "object", "properties": {name: {"type": "integer", "default": 0}}});
-        with_spec(&json!({"type": "array", "items": item}))
+        resource_with_spec(&json!({"type": "array", "items": item}))
     };
-    assert!(list_with_default("port").read_bytes(3_000) < 3_100);
+    assert!(list_with_default("port").decode_work_bytes(3_000) < 3_100);
     let resource = list_with_default(&"x".repeat(1_000));
-    assert!(resource.read_bytes(3_000) > 32 << 10);
+    assert!(resource.decode_work_bytes(3_000) > 32 << 10);
     let mut object = json!({"spec": vec![json!({}); 10_000]});
     resource.convert_for_client(&mut object);
     assert!(object.to_string().len() < 2 * BODY_BYTES_MAX);

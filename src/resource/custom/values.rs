@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::structure::{Ownership, Rules, Schema, Type};
+use super::structure::{Constraints, Ownership, Schema, Type};
 use crate::resource::cel;
 use crate::resource::request::names;
 use crate::resource::schema::json::min_encoded_bytes;
@@ -13,13 +13,14 @@ use crate::resource::schema::quantity::Quantity;
 use crate::resource::schema::strict::{self, ProblemKind};
 use crate::resource::validate::Causes;
 
-/// The maximum number of steps in one validation, which is about 0.2 s. A step compares a value with a schema, or one
-/// character with one part of a regular expression. Nested schemas could otherwise keep a node busy for minutes.
+/// The maximum number of steps in one validation. That many steps take about 0.2 s. A step compares a value with a
+/// schema, or one character with one part of a regular expression. Without this limit, nested schemas could keep a node
+/// busy for minutes.
 const STEPS_MAX: usize = 20_000_000;
 /// The number of steps that are counted for each `enum` value that an error message lists.
 const STEPS_PER_ENUM_VALUE: usize = 100;
 /// Reading or copying this many bytes counts as one step. Each byte of an error message counts as a whole step.
-const STEP_BYTES: usize = 16;
+const BYTES_PER_STEP: usize = 16;
 
 /// Adds a cause for each schema violation. `before` is the object before the update; unchanged values are not checked.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
@@ -37,7 +38,9 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
 
 struct Checker<'a> {
     causes: &'a mut Causes,
+    /// The path of the current value, such as `spec.ports[0]`.
     path: String,
+    /// The number of steps taken so far.
     steps: usize,
 }
 
@@ -63,8 +66,8 @@ impl Checker<'_> {
         if let Some(expected) = type_mismatch(value, schema) {
             return self.report_wrong_type(value, expected);
         }
-        if let Some(rules) = &schema.rules {
-            self.check_rules(value, rules);
+        if let Some(constraints) = &schema.constraints {
+            self.check_constraints(value, constraints);
         }
         if schema.embedded {
             self.check_embedded(value);
@@ -115,7 +118,8 @@ impl Checker<'_> {
         self.causes.invalid_type(path, &found.into(), &detail);
     }
 
-    fn invalid(&mut self, value: &Value, problem: &str) {
+    /// Like [`Self::report`], but starts the message with the path, as Kubernetes does.
+    fn report_invalid(&mut self, value: &Value, problem: &str) {
         let detail = format!("{} in body {problem}", self.path);
         self.report(value, &detail);
     }
@@ -127,9 +131,9 @@ impl Checker<'_> {
     }
 
     /// Checks that the value is one of the values of `enum`.
-    fn check_allowed(&mut self, value: &Value, allowed: &[Value]) {
+    fn check_enum(&mut self, value: &Value, allowed: &[Value]) {
         let bytes = min_encoded_bytes(value);
-        self.steps += allowed.len() * (1 + bytes / STEP_BYTES);
+        self.steps += allowed.len() * (1 + bytes / BYTES_PER_STEP);
         if self.steps > STEPS_MAX || allowed.contains(value) {
             return;
         }
@@ -140,21 +144,21 @@ impl Checker<'_> {
         self.causes.not_supported(&self.path, value, &allowed);
     }
 
-    fn check_rules(&mut self, value: &Value, rules: &Rules) {
-        self.steps += rules.required.len() + self.path.len() / STEP_BYTES;
-        if !rules.allowed.is_empty() {
-            self.check_allowed(value, &rules.allowed);
+    fn check_constraints(&mut self, value: &Value, constraints: &Constraints) {
+        self.steps += constraints.required.len() + self.path.len() / BYTES_PER_STEP;
+        if !constraints.allowed.is_empty() {
+            self.check_enum(value, &constraints.allowed);
         }
         match value {
-            Value::String(text) => self.check_string(text, value, rules),
+            Value::String(text) => self.check_string(text, value, constraints),
             Value::Number(number) => {
-                self.check_number(number.as_f64().unwrap_or_default(), value, rules);
+                self.check_number(number.as_f64().unwrap_or_default(), value, constraints);
             }
             Value::Array(items) => {
-                let (min, max) = rules.items;
+                let (min, max) = constraints.items;
                 if min.is_some_and(|min| (items.len() as u64) < min) {
                     let min = min.unwrap_or_default();
-                    self.invalid(
+                    self.report_invalid(
                         &json!(items.len()),
                         &format!("should have at least {min} items"),
                     );
@@ -164,18 +168,18 @@ impl Checker<'_> {
                 }
             }
             Value::Object(members) => {
-                for name in &rules.required {
+                for name in &constraints.required {
                     if !members.contains_key(name) {
-                        self.steps += (self.path.len() + name.len()) / STEP_BYTES;
+                        self.steps += (self.path.len() + name.len()) / BYTES_PER_STEP;
                         let dot = if self.path.is_empty() { "" } else { "." };
                         self.causes
                             .required(format!("{}{dot}{name}", self.path), "");
                     }
                 }
-                let (min, max) = rules.members;
+                let (min, max) = constraints.members;
                 if min.is_some_and(|min| (members.len() as u64) < min) {
                     let min = min.unwrap_or_default();
-                    self.invalid(
+                    self.report_invalid(
                         &json!(members.len()),
                         &format!("should have at least {min} properties"),
                     );
@@ -186,69 +190,70 @@ impl Checker<'_> {
             }
             _ => {}
         }
-        self.check_subschemas(value, rules);
+        self.check_subschemas(value, constraints);
     }
 
-    fn check_string(&mut self, text: &str, value: &Value, rules: &Rules) {
-        self.steps += text.len() / STEP_BYTES;
-        let (min, max) = rules.length;
+    fn check_string(&mut self, text: &str, value: &Value, constraints: &Constraints) {
+        self.steps += text.len() / BYTES_PER_STEP;
+        let (min, max) = constraints.length;
         if min.is_some() || max.is_some() {
             let chars = text.chars().count() as u64;
             if let Some(min) = min.filter(|min| chars < *min) {
-                self.invalid(value, &format!("should be at least {min} chars long"));
+                self.report_invalid(value, &format!("should be at least {min} chars long"));
             }
             if let Some(max) = max.filter(|max| chars > *max) {
                 self.causes
                     .too_long(&self.path, usize::try_from(max).unwrap_or(usize::MAX));
             }
         }
-        if let Some(pattern) = &rules.pattern {
+        if let Some(pattern) = &constraints.pattern {
             self.steps += pattern.max_steps(text);
             if self.steps <= STEPS_MAX && !pattern.matches(text) {
-                self.invalid(value, &format!("should match '{}'", pattern.text));
+                self.report_invalid(value, &format!("should match '{}'", pattern.text));
             }
         }
-        if let Some(format) = rules
+        if let Some(format) = constraints
             .format
             .as_deref()
             .filter(|format| !has_format(text, format))
         {
-            self.invalid(value, &format!("must be of type {format}: {text:?}"));
+            self.report_invalid(value, &format!("must be of type {format}: {text:?}"));
         }
     }
 
-    fn check_number(&mut self, number: f64, value: &Value, rules: &Rules) {
-        if let Some((min, is_exclusive)) = rules.minimum
+    fn check_number(&mut self, number: f64, value: &Value, constraints: &Constraints) {
+        if let Some((min, is_exclusive)) = constraints.minimum
             && (number < min || is_exclusive && number <= min)
         {
             let or_equal = if is_exclusive { "" } else { " or equal to" };
-            self.invalid(value, &format!("should be greater than{or_equal} {min}"));
+            self.report_invalid(value, &format!("should be greater than{or_equal} {min}"));
         }
-        if let Some((max, is_exclusive)) = rules.maximum
+        if let Some((max, is_exclusive)) = constraints.maximum
             && (number > max || is_exclusive && number >= max)
         {
             let or_equal = if is_exclusive { "" } else { " or equal to" };
-            self.invalid(value, &format!("should be less than{or_equal} {max}"));
+            self.report_invalid(value, &format!("should be less than{or_equal} {max}"));
         }
-        if let Some(factor) = rules.multiple_of {
+        if let Some(factor) = constraints.multiple_of {
             let quotient = number / factor;
+            // Tolerate rounding errors, as in 0.3 / 0.1.
             if (quotient - quotient.round()).abs() > 1e-9 {
-                self.invalid(value, &format!("should be a multiple of {factor}"));
+                self.report_invalid(value, &format!("should be a multiple of {factor}"));
             }
         }
         let fits_int32 = i32::try_from(value.as_i64().unwrap_or_default()).is_ok();
-        if rules.format.as_deref() == Some("int32") && !fits_int32 {
-            self.invalid(value, "must be of type int32");
+        if constraints.format.as_deref() == Some("int32") && !fits_int32 {
+            self.report_invalid(value, "must be of type int32");
         }
     }
 
-    fn check_subschemas(&mut self, value: &Value, rules: &Rules) {
-        for schema in &rules.all_of {
+    fn check_subschemas(&mut self, value: &Value, constraints: &Constraints) {
+        for schema in &constraints.all_of {
             self.check_value(value, None, schema);
         }
         let path = self.path.clone();
-        if !rules.any_of.is_empty()
-            && !rules
+        if !constraints.any_of.is_empty()
+            && !constraints
                 .any_of
                 .iter()
                 .any(|schema| self.is_valid(value, schema))
@@ -256,8 +261,8 @@ impl Checker<'_> {
             let detail = format!("{path:?} must validate at least one schema (anyOf)");
             self.report(value, &detail);
         }
-        if !rules.one_of.is_empty() {
-            let valid_count = rules
+        if !constraints.one_of.is_empty() {
+            let valid_count = constraints
                 .one_of
                 .iter()
                 .filter(|schema| self.is_valid(value, schema))
@@ -270,7 +275,7 @@ impl Checker<'_> {
                 self.report(value, &detail);
             }
         }
-        if let Some(not) = &rules.not
+        if let Some(not) = &constraints.not
             && self.is_valid(value, not)
         {
             let detail = format!("{path:?} must not validate the schema (not)");
@@ -278,6 +283,7 @@ impl Checker<'_> {
         }
     }
 
+    /// Whether the value satisfies a subschema. Reports no errors, but counts the steps.
     fn is_valid(&mut self, value: &Value, schema: &Schema) -> bool {
         let mut causes = Causes::default();
         let mut checker = Checker {
@@ -291,7 +297,7 @@ impl Checker<'_> {
         causes.is_empty()
     }
 
-    /// Checks that an embedded object has a kind and valid metadata.
+    /// Checks that an embedded Kubernetes object has an `apiVersion`, a `kind` and valid metadata.
     fn check_embedded(&mut self, object: &Value) {
         for field in ["apiVersion", "kind"] {
             if object[field].as_str().is_none_or(str::is_empty) {
@@ -309,17 +315,17 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that no item of a set, and no key of a list with keys, occurs twice.
+    /// Checks that a list has no duplicates: no equal items in a set, and no equal keys in a list with keys.
     fn check_unique(&mut self, value: &Value, ownership: &Ownership) {
         let Value::Array(items) = value else { return };
         let mut seen = BTreeSet::new();
         for (index, item) in items.iter().enumerate() {
-            let Some(identity) = ownership.identity(item) else {
+            let Some(item_key) = ownership.item_key(item) else {
                 return;
             };
-            if !seen.insert(identity.to_string()) {
+            if !seen.insert(item_key.to_string()) {
                 self.causes
-                    .duplicate(format!("{}[{index}]", self.path), &identity);
+                    .duplicate(format!("{}[{index}]", self.path), &item_key);
             }
         }
     }
@@ -392,7 +398,7 @@ fn has_format(text: &str, format: &str) -> bool {
                 .decode(text)
                 .is_ok()
         }
-        "duration" => cel::duration(text).is_some(),
+        "duration" => cel::parse_duration(text).is_some(),
         "quantity" => Quantity::parse(text).is_ok(),
         _ => true,
     }

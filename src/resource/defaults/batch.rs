@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use super::template;
-use crate::resource::schema::json::{ensure_object, items, set_default};
+use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 
 /// The default number of retries of a Job.
-const BACKOFF_LIMIT: i32 = 6;
+const DEFAULT_BACKOFF_LIMIT: i32 = 6;
 /// The labels that hold the UID of a pod's Job: the current label, then the legacy label. Jobs select their pods by UID.
-pub(crate) const CONTROLLER_UID: [&str; 2] =
+pub(crate) const CONTROLLER_UID_LABELS: [&str; 2] =
     ["batch.kubernetes.io/controller-uid", "controller-uid"];
 /// The labels that hold the name of a pod's Job: the current label, then the legacy label.
-pub(crate) const JOB_NAME: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
+pub(crate) const JOB_NAME_LABELS: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
 
 /// `batch/v1 Job`.
 pub(crate) fn job(object: &mut Value) {
@@ -46,8 +46,9 @@ fn job_spec(spec: &mut Value) {
         spec["completions"] = json!(1);
     }
     set_default(spec, "parallelism", 1);
+    // If a Job limits the retries for each index, then by default it has no limit for the total.
     let retries = if spec["backoffLimitPerIndex"].is_null() {
-        BACKOFF_LIMIT
+        DEFAULT_BACKOFF_LIMIT
     } else {
         i32::MAX
     };
@@ -63,8 +64,8 @@ fn job_spec(spec: &mut Value) {
     };
     set_default(spec, "podReplacementPolicy", replacement_policy);
     if has_failure_policy {
-        for rule in items(&mut spec["podFailurePolicy"], "rules") {
-            for pattern in items(rule, "onPodConditions") {
+        for rule in items_mut(&mut spec["podFailurePolicy"], "rules") {
+            for pattern in items_mut(rule, "onPodConditions") {
                 set_default(pattern, "status", "True");
             }
         }
@@ -72,8 +73,9 @@ fn job_spec(spec: &mut Value) {
     template(spec);
 }
 
-/// Gives a new Job a selector for its own UID, unless `manualSelector` is true. Label values that the client has set
-/// are not overwritten, so that validation can refuse wrong values.
+/// Labels the pod template of a new Job with the Job's UID and name, and adds a selector for the UID label. Does
+/// nothing if `manualSelector` is true. Label values that the client has set are not overwritten, so that validation
+/// can refuse wrong values.
 pub(crate) fn generate_selector(object: &mut Value) {
     if object["spec"]["manualSelector"] == true {
         return;
@@ -84,7 +86,7 @@ pub(crate) fn generate_selector(object: &mut Value) {
     );
     let spec = &mut object["spec"];
     let labels = ensure_object(&mut spec["template"]["metadata"], "labels");
-    for (keys, value) in [(CONTROLLER_UID, &uid), (JOB_NAME, &name)] {
+    for (keys, value) in [(CONTROLLER_UID_LABELS, &uid), (JOB_NAME_LABELS, &name)] {
         for label in keys {
             if labels[label].is_null() {
                 labels[label] = value.clone();
@@ -92,9 +94,9 @@ pub(crate) fn generate_selector(object: &mut Value) {
         }
     }
     let selector = ensure_object(ensure_object(spec, "selector"), "matchLabels");
-    set_default(selector, CONTROLLER_UID[0], uid);
+    set_default(selector, CONTROLLER_UID_LABELS[0], uid);
     // If the template had no labels before, the Job has not inherited any labels yet. Copy them now. Otherwise the next
-    // update would copy them, so an update that changes nothing would still modify the Job.
+    // update would copy them, and would modify the Job even if the client changed nothing.
     inherit_labels(object);
 }
 

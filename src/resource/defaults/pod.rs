@@ -1,4 +1,5 @@
-//! Kubernetes' defaults for pods and pod templates.
+//! Kubernetes' defaults for pods and pod templates. A function that is named after a part of a pod, such as `probe`,
+//! sets the defaults of that part.
 //!
 //! Kubernetes' default tolerations (not-ready, unreachable) are not added. In Kagero, a pod's tolerations do not
 //! decide how soon the pod is replaced after its node becomes unreachable.
@@ -6,15 +7,15 @@
 use serde_json::{Value, json};
 
 use crate::resource::image::{self, Reference};
-use crate::resource::schema::json::{ensure_object, items, set_default};
+use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 use crate::resource::schema::quantity::Quantity;
 
-/// Mode of files from ConfigMaps, Secrets and the downward API: 0644.
+/// The default mode of files from ConfigMaps, Secrets and the downward API.
 const FILE_MODE: i32 = 0o644;
 
 /// Sets the defaults of `Pod.spec`: all defaults of a pod template, and some more that only pods get.
 pub(crate) fn spec(spec: &mut Value) {
-    template(spec);
+    template_spec(spec);
     set_default(spec, "enableServiceLinks", true);
     let deprecated_account = spec["serviceAccount"]
         .as_str()
@@ -24,15 +25,15 @@ pub(crate) fn spec(spec: &mut Value) {
     // Old clients read this deprecated field.
     spec["serviceAccount"] = spec["serviceAccountName"].clone();
     for list in ["initContainers", "containers"] {
-        for container in items(spec, list) {
-            requests_from_limits(&mut container["resources"]);
+        for container in items_mut(spec, list) {
+            default_requests_to_limits(&mut container["resources"]);
         }
     }
     super::shared::default_requests(spec);
 }
 
 /// Defaults for `PodTemplateSpec.spec`.
-pub(super) fn template(spec: &mut Value) {
+pub(super) fn template_spec(spec: &mut Value) {
     if spec.is_null() {
         *spec = json!({});
     }
@@ -41,31 +42,31 @@ pub(super) fn template(spec: &mut Value) {
     set_default(spec, "terminationGracePeriodSeconds", 30);
     set_default(spec, "schedulerName", "default-scheduler");
     ensure_object(spec, "securityContext");
-    let host_network = spec["hostNetwork"] == true;
+    let uses_host_network = spec["hostNetwork"] == true;
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        for container_spec in items(spec, list) {
-            container(container_spec, host_network);
+        for container_spec in items_mut(spec, list) {
+            container(container_spec, uses_host_network);
         }
     }
-    for volume_spec in items(spec, "volumes") {
+    for volume_spec in items_mut(spec, "volumes") {
         volume(volume_spec);
     }
 }
 
-fn container(container: &mut Value, host_network: bool) {
+fn container(container: &mut Value, uses_host_network: bool) {
     let policy = pull_policy(container["image"].as_str().unwrap_or_default());
     set_default(container, "imagePullPolicy", policy);
     set_default(container, "terminationMessagePath", "/dev/termination-log");
     set_default(container, "terminationMessagePolicy", "File");
     ensure_object(container, "resources");
-    for port in items(container, "ports") {
+    for port in items_mut(container, "ports") {
         set_default(port, "protocol", "TCP");
-        if host_network && !port["containerPort"].is_null() {
+        if uses_host_network && !port["containerPort"].is_null() {
             let number = port["containerPort"].clone();
             set_default(port, "hostPort", number);
         }
     }
-    for variable in items(container, "env") {
+    for variable in items_mut(container, "env") {
         if let Some(field) = variable.pointer_mut("/valueFrom/fieldRef") {
             set_default(field, "apiVersion", "v1");
         }
@@ -76,8 +77,8 @@ fn container(container: &mut Value, host_network: bool) {
         }
     }
     for hook in ["/lifecycle/postStart/httpGet", "/lifecycle/preStop/httpGet"] {
-        if let Some(get) = container.pointer_mut(hook) {
-            http_get(get);
+        if let Some(action) = container.pointer_mut(hook) {
+            http_get(action);
         }
     }
 }
@@ -87,23 +88,24 @@ fn probe(probe: &mut Value) {
     set_default(probe, "periodSeconds", 10);
     set_default(probe, "successThreshold", 1);
     set_default(probe, "failureThreshold", 3);
-    if let Some(get) = probe.get_mut("httpGet") {
-        http_get(get);
+    if let Some(action) = probe.get_mut("httpGet") {
+        http_get(action);
     }
     if let Some(grpc) = probe.get_mut("grpc") {
         set_default(grpc, "service", "");
     }
 }
 
-fn http_get(get: &mut Value) {
-    set_default(get, "path", "/");
-    set_default(get, "scheme", "HTTP");
+fn http_get(action: &mut Value) {
+    set_default(action, "path", "/");
+    set_default(action, "scheme", "HTTP");
 }
 
 fn volume(volume: &mut Value) {
     if let Some(template) = volume.pointer_mut("/ephemeral/volumeClaimTemplate") {
         super::storage::claim(template);
     }
+    // A volume that has only a name is an `emptyDir`.
     let field_count = volume.as_object().map_or(0, serde_json::Map::len);
     if field_count <= 1 {
         ensure_object(volume, "emptyDir");
@@ -120,13 +122,13 @@ fn volume(volume: &mut Value) {
     if let Some(path) = volume.get_mut("hostPath") {
         set_default(path, "type", "");
     }
-    if let Some(downward) = volume.get_mut("downwardAPI") {
-        default_field_refs(downward);
+    if let Some(downward_api) = volume.get_mut("downwardAPI") {
+        default_field_refs(downward_api);
     }
     if let Some(projected) = volume.get_mut("projected") {
-        for source in items(projected, "sources") {
-            if let Some(downward) = source.get_mut("downwardAPI") {
-                default_field_refs(downward);
+        for source in items_mut(projected, "sources") {
+            if let Some(downward_api) = source.get_mut("downwardAPI") {
+                default_field_refs(downward_api);
             }
             if let Some(token) = source.get_mut("serviceAccountToken") {
                 set_default(token, "expirationSeconds", 3_600);
@@ -135,8 +137,8 @@ fn volume(volume: &mut Value) {
     }
 }
 
-fn default_field_refs(downward: &mut Value) {
-    for item in items(downward, "items") {
+fn default_field_refs(downward_api: &mut Value) {
+    for item in items_mut(downward_api, "items") {
         if let Some(field) = item.get_mut("fieldRef") {
             set_default(field, "apiVersion", "v1");
         }
@@ -144,7 +146,7 @@ fn default_field_refs(downward: &mut Value) {
 }
 
 /// If a resource has a limit but no request, sets the request to the limit.
-fn requests_from_limits(resources: &mut Value) {
+fn default_requests_to_limits(resources: &mut Value) {
     let Some(limits) = resources["limits"].as_object().cloned() else {
         return;
     };
@@ -176,11 +178,11 @@ pub(crate) fn pull_policy(image: &str) -> &'static str {
 /// `BestEffort` if no container has a CPU or memory request or limit, and `Burstable` otherwise. If the pod has
 /// pod-level resources, the resources of its containers are ignored.
 pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
-    let (mut has_any, mut is_guaranteed) = (false, true);
+    let (mut has_any_amount, mut is_guaranteed) = (false, true);
     let lists = ["initContainers", "containers"].map(|list| spec[list].as_array());
     let containers = lists.into_iter().flatten().flatten();
-    let has_pod_level = |part: &str| {
-        let amounts = spec["resources"][part].as_object();
+    let has_pod_level = |amount_kind: &str| {
+        let amounts = spec["resources"][amount_kind].as_object();
         amounts.is_some_and(|amounts| !amounts.is_empty())
     };
     let all_resources: Vec<&Value> = if has_pod_level("requests") || has_pod_level("limits") {
@@ -192,18 +194,18 @@ pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
     };
     for resources in all_resources {
         for name in ["cpu", "memory"] {
-            let amount = |part: &str| {
-                let text = resources[part][name].as_str()?;
+            let amount = |amount_kind: &str| {
+                let text = resources[amount_kind][name].as_str()?;
                 Quantity::parse(text)
                     .ok()
                     .filter(|q| *q != Quantity::default())
             };
             let (request, limit) = (amount("requests"), amount("limits"));
-            has_any |= request.is_some() || limit.is_some();
+            has_any_amount |= request.is_some() || limit.is_some();
             is_guaranteed &= limit.is_some() && request == limit;
         }
     }
-    match (has_any, is_guaranteed) {
+    match (has_any_amount, is_guaranteed) {
         (false, _) => "BestEffort",
         (true, true) => "Guaranteed",
         (true, false) => "Burstable",
@@ -281,7 +283,7 @@ mod tests {
     fn host_network_makes_container_ports_host_ports() {
         let mut pod =
             json!({"hostNetwork": true, "containers": [{"ports": [{"containerPort": 80}]}]});
-        template(&mut pod);
+        template_spec(&mut pod);
         assert_eq!(pod["containers"][0]["ports"][0]["hostPort"], 80);
     }
 

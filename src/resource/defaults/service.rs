@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::resource::schema::json::{
-    ensure_object, is_non_empty_list, items, non_empty_str, remove, set_default,
+    ensure_object, is_non_empty_list, items_mut, non_empty_str, remove, set_default,
 };
 
 /// The default timeout of session affinity, in seconds.
@@ -20,12 +20,13 @@ pub(crate) fn service(object: &mut Value) {
     match spec["sessionAffinity"].as_str() {
         Some("None") => remove(spec, "sessionAffinityConfig"),
         Some("ClientIP") => {
-            let client = ensure_object(ensure_object(spec, "sessionAffinityConfig"), "clientIP");
-            set_default(client, "timeoutSeconds", AFFINITY_TIMEOUT_SECONDS);
+            let affinity_config = ensure_object(spec, "sessionAffinityConfig");
+            let client_ip = ensure_object(affinity_config, "clientIP");
+            set_default(client_ip, "timeoutSeconds", AFFINITY_TIMEOUT_SECONDS);
         }
         _ => {}
     }
-    for port in items(spec, "ports") {
+    for port in items_mut(spec, "ports") {
         set_default(port, "protocol", "TCP");
         if port["targetPort"] == 0 {
             remove(port, "targetPort");
@@ -50,7 +51,7 @@ pub(crate) fn service(object: &mut Value) {
     if spec["type"] == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", true);
     }
-    // An old client sends only `clusterIP`.
+    // An old client sends only `clusterIP`, so derive `clusterIPs` from it.
     if !is_non_empty_list(&spec["clusterIPs"]) {
         match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
@@ -61,8 +62,8 @@ pub(crate) fn service(object: &mut Value) {
 
 /// `v1 Endpoints`.
 pub(crate) fn endpoints(object: &mut Value) {
-    for subset in items(object, "subsets") {
-        for port in items(subset, "ports") {
+    for subset in items_mut(object, "subsets") {
+        for port in items_mut(subset, "ports") {
             set_default(port, "protocol", "TCP");
         }
     }
@@ -70,7 +71,7 @@ pub(crate) fn endpoints(object: &mut Value) {
 
 /// `discovery.k8s.io/v1 EndpointSlice`.
 pub(crate) fn endpoint_slice(object: &mut Value) {
-    for port in items(object, "ports") {
+    for port in items_mut(object, "ports") {
         set_default(port, "name", "");
         set_default(port, "protocol", "TCP");
     }
@@ -118,7 +119,7 @@ fn keep_addresses(spec: &mut Value, before: &Value) {
             set_default(spec, field, before[*field].clone());
         }
     }
-    // An old client changes only `clusterIP`, and not `clusterIPs`.
+    // An old client changes only `clusterIP`, so update `clusterIPs` to match.
     if spec["clusterIP"] != before["clusterIP"] && spec["clusterIPs"] == before["clusterIPs"] {
         match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
@@ -127,6 +128,8 @@ fn keep_addresses(spec: &mut Value, before: &Value) {
     }
 }
 
+/// Gives each port that omits its node port the node port of the old port with the same name, unless the client has
+/// assigned that node port to another port. Also keeps `healthCheckNodePort`.
 fn keep_ports(spec: &mut Value, before: &Value) {
     if has_node_ports(spec) && has_node_ports(before) {
         let requested_ports = node_ports(spec);
@@ -136,7 +139,7 @@ fn keep_ports(spec: &mut Value, before: &Value) {
             .filter_map(|port| Some((name(port), port["nodePort"].as_i64()?)))
             .filter(|(_, node_port)| !requested_ports.contains(node_port))
             .collect();
-        for port in items(spec, "ports") {
+        for port in items_mut(spec, "ports") {
             if let Some(node_port) = old_node_ports.get(&name(port)) {
                 set_default(port, "nodePort", *node_port);
             }
@@ -159,6 +162,7 @@ fn node_ports(spec: &Value) -> BTreeSet<i64> {
 /// A rule of [`drop_unused_fields`]: (predicate, fields). A spec needs the fields only if the predicate is true.
 type FieldRule = (fn(&Value) -> bool, &'static [&'static str]);
 
+/// Removes the fields that the old spec needed and the new spec does not need, unless the client has changed them.
 fn drop_unused_fields(spec: &mut Value, before: &Value) {
     let rules: [FieldRule; 4] = [
         (
@@ -182,9 +186,9 @@ fn drop_unused_fields(spec: &mut Value, before: &Value) {
             }
         }
     }
-    let lost_node_ports = has_node_ports(before) && !has_node_ports(spec);
-    if lost_node_ports && node_ports(spec).is_subset(&node_ports(before)) {
-        for port in items(spec, "ports") {
+    let stops_using_node_ports = has_node_ports(before) && !has_node_ports(spec);
+    if stops_using_node_ports && node_ports(spec).is_subset(&node_ports(before)) {
+        for port in items_mut(spec, "ports") {
             remove(port, "nodePort");
         }
     }
@@ -194,7 +198,7 @@ fn drop_unused_fields(spec: &mut Value, before: &Value) {
 mod tests {
     use super::*;
 
-    fn defaulted(spec: Value) -> Value {
+    fn with_defaults(spec: Value) -> Value {
         let mut object = json!({ "spec": spec });
         service(&mut object);
         let once = object.clone();
@@ -205,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_service_gets_kubernetes_defaults() {
-        let spec = defaulted(
+        let spec = with_defaults(
             json!({"ports": [{"port": 80}, {"port": 53, "targetPort": "dns", "protocol": "UDP"}]}),
         );
         let expected = json!({
@@ -214,19 +218,19 @@ mod tests {
                 {"port": 53, "targetPort": "dns", "protocol": "UDP"}],
         });
         assert_eq!(spec, expected);
-        let spec = defaulted(json!({"type": "LoadBalancer", "sessionAffinity": "ClientIP"}));
+        let spec = with_defaults(json!({"type": "LoadBalancer", "sessionAffinity": "ClientIP"}));
         assert_eq!(spec["externalTrafficPolicy"], "Cluster");
         assert_eq!(spec["allocateLoadBalancerNodePorts"], true);
         let config = &spec["sessionAffinityConfig"];
         assert_eq!(config["clientIP"]["timeoutSeconds"], 10_800);
-        let spec = defaulted(json!({"type": "ExternalName", "externalName": "a.example"}));
+        let spec = with_defaults(json!({"type": "ExternalName", "externalName": "a.example"}));
         assert_eq!(spec.get("internalTrafficPolicy"), None);
-        let spec = defaulted(json!({"clusterIP": "None"}));
+        let spec = with_defaults(json!({"clusterIP": "None"}));
         assert_eq!(spec["clusterIPs"], json!(["None"]));
     }
 
     /// The resulting spec when a client updates a Service's spec from `current` to `new`.
-    fn updated(current: &Value, new: Value) -> Value {
+    fn spec_after_update(current: &Value, new: Value) -> Value {
         let mut object = json!({ "spec": new });
         keep_allocated(&mut object, &json!({ "spec": current }));
         service(&mut object);
@@ -235,18 +239,19 @@ mod tests {
 
     #[test]
     fn reapplying_a_manifest_keeps_allocated_addresses_and_ports() {
-        let sent = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local",
+        let manifest = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local",
             "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
-        let mut stored = defaulted(sent.clone());
+        let mut stored = with_defaults(manifest.clone());
         stored["clusterIP"] = json!("10.43.0.7");
         stored["clusterIPs"] = json!(["10.43.0.7"]);
         stored["ports"][0]["nodePort"] = json!(30_001);
         stored["ports"][1]["nodePort"] = json!(30_002);
         stored["healthCheckNodePort"] = json!(30_003);
-        assert_eq!(updated(&stored, sent.clone()), stored);
-        let mut swapped = sent;
-        swapped["ports"][0]["nodePort"] = json!(30_002);
-        let ports = updated(&stored, swapped)["ports"].clone();
+        assert_eq!(spec_after_update(&stored, manifest.clone()), stored);
+        // The client moves the node port of the second port to the first port.
+        let mut changed_manifest = manifest;
+        changed_manifest["ports"][0]["nodePort"] = json!(30_002);
+        let ports = spec_after_update(&stored, changed_manifest)["ports"].clone();
         assert_eq!(ports[0]["nodePort"], 30_002);
         assert_eq!(
             ports[1].get("nodePort"),
@@ -257,23 +262,23 @@ mod tests {
 
     #[test]
     fn a_changed_type_drops_unused_fields() {
-        let stored = defaulted(
+        let stored = with_defaults(
             json!({"type": "NodePort", "clusterIP": "10.43.0.7", "ipFamilies": ["IPv4"],
             "ipFamilyPolicy": "SingleStack", "ports": [{"port": 80, "nodePort": 30_001}]}),
         );
         let mut new = stored.clone();
         new["type"] = json!("ClusterIP");
-        let spec = updated(&stored, new.clone());
+        let spec = spec_after_update(&stored, new.clone());
         assert_eq!(spec["ports"][0].get("nodePort"), None);
         assert_eq!(spec.get("externalTrafficPolicy"), None);
         assert_eq!(spec["clusterIP"], "10.43.0.7");
         new["type"] = json!("ExternalName");
-        let spec = updated(&stored, new.clone());
+        let spec = spec_after_update(&stored, new.clone());
         for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
             assert_eq!(spec.get(field), None, "{field}");
         }
         new["clusterIP"] = json!("10.43.0.8");
-        let spec = updated(&stored, new);
+        let spec = spec_after_update(&stored, new);
         assert_eq!(
             spec["clusterIP"], "10.43.0.8",
             "a changed address should be kept, so that validation refuses it"

@@ -6,22 +6,27 @@ use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
 use crate::resource::admission::quota;
-use crate::resource::cache::pods::{Part, is_pod_level, totals};
+use crate::resource::cache::pods::{AmountKind, is_pod_level, totals};
 use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::schema::quantity::Quantity;
 
 /// The totals of the containers' requests or limits, for the resources that can be set at pod level.
-pub(crate) fn container_totals(spec: &Value, part: Part) -> BTreeMap<String, Quantity> {
+pub(crate) fn container_totals(
+    spec: &Value,
+    amount_kind: AmountKind,
+) -> BTreeMap<String, Quantity> {
     let containers = json!({
         "containers": spec["containers"], "initContainers": spec["initContainers"],
     });
-    // Validation will reject containers that cannot be decoded.
+    // If the containers cannot be decoded, the result does not matter, because validation will reject the pod.
     let Ok(containers) = serde_json::from_value::<PodSpec>(containers) else {
         return BTreeMap::new();
     };
-    let sums = totals(&containers, part).unwrap_or_default().into_iter();
+    let sums = totals(&containers, amount_kind)
+        .unwrap_or_default()
+        .into_iter();
     let sums = sums.filter(|(name, _)| is_pod_level(name));
-    sums.map(|(name, sum)| (name.to_owned(), quota::amount(name, sum)))
+    sums.map(|(name, sum)| (name.to_owned(), quota::to_quantity(name, sum)))
         .collect()
 }
 
@@ -32,10 +37,10 @@ pub(super) fn default_requests(spec: &mut Value) {
     let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else {
         return;
     };
-    let sums = container_totals(spec, Part::Requests);
+    let sums = container_totals(spec, AmountKind::Requests);
     let requests = ensure_object(&mut spec["resources"], "requests");
     for (name, sum) in sums {
-        set_default(requests, &name, quota::text(&name, sum));
+        set_default(requests, &name, quota::format_amount(&name, sum));
     }
     for (name, limit) in limits.into_iter().filter(|(name, _)| is_pod_level(name)) {
         set_default(requests, &name, limit);
@@ -49,6 +54,7 @@ mod tests {
     #[test]
     fn pod_level_requests_default_to_container_totals_or_to_limits() {
         let limits = json!({"cpu": "100m", "memory": "100Mi"});
+        // (pod-level resources, resources of each of the two containers, expected pod-level requests)
         let cases = [
             (json!({ "limits": limits }), json!({}), limits.clone()),
             (
@@ -73,6 +79,7 @@ mod tests {
             let mut spec = json!({
                 "containers": [container("a"), container("b")], "resources": pod_resources,
             });
+            // The second call must change nothing.
             for _ in 0..2 {
                 default_requests(&mut spec);
                 assert_eq!(spec["resources"]["requests"], expected);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::resource::cache::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
 use crate::resource::schema::json::{ensure_object, set_default};
 
-/// `v1 PersistentVolume`.
+/// Sets the defaults of a PersistentVolume.
 pub(crate) fn volume(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "persistentVolumeReclaimPolicy", "Retain");
@@ -17,23 +17,23 @@ pub(crate) fn volume(object: &mut Value) {
 }
 
 /// Gives a new volume its protection finalizer and its initial status.
-pub(crate) fn new_volume(object: &mut Value) {
+pub(crate) fn prepare_new_volume(object: &mut Value) {
     add_finalizer(object, VOLUME_PROTECTION);
     object["status"] = json!({"phase": "Pending"});
 }
 
-/// `v1 PersistentVolumeClaim`. Also used for the claim template of an ephemeral volume.
+/// Sets the defaults of a PersistentVolumeClaim, or of the claim template of an ephemeral volume.
 pub(crate) fn claim(object: &mut Value) {
     set_default(ensure_object(object, "spec"), "volumeMode", "Filesystem");
 }
 
 /// Gives a new claim its protection finalizer and its initial status.
-pub(crate) fn new_claim(object: &mut Value) {
+pub(crate) fn prepare_new_claim(object: &mut Value) {
     add_finalizer(object, CLAIM_PROTECTION);
     object["status"] = json!({"phase": "Pending"});
 }
 
-/// `storage.k8s.io/v1 StorageClass`.
+/// Sets the defaults of a StorageClass.
 pub(crate) fn class(object: &mut Value) {
     set_default(object, "reclaimPolicy", "Delete");
     set_default(object, "volumeBindingMode", "Immediate");

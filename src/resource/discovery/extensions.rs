@@ -10,14 +10,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use serde_json::{Value, json};
 
 use super::measured;
-use crate::resource::custom::rank;
+use crate::resource::custom::version_sort_key;
 use crate::resource::kinds::registry::served;
 use crate::resource::outside::decode_base64;
 use crate::store::{Record, Revision, View};
 
+/// The start of the store keys of all APIServices. The empty part between the slashes is the namespace.
 const PREFIX: &str = "apiservices.apiregistration.k8s.io//";
 /// The default port of an APIService's Service.
-pub const PORT: u16 = 443;
+pub const DEFAULT_PORT: u16 = 443;
 
 /// Whether Kagero serves this group itself. An APIService cannot delegate a built-in group to another server.
 pub fn is_built_in(group: &str) -> bool {
@@ -34,7 +35,7 @@ pub struct Extension {
     /// `v1`.
     pub version: String,
     /// The revision of the APIService's last change.
-    pub changed: Revision,
+    pub mod_revision: Revision,
     /// Namespace and name of the server's Service.
     pub service: (String, String),
     /// The Service's port.
@@ -43,7 +44,7 @@ pub struct Extension {
     /// operating system's authorities are used. `None` means that the certificate is not verified.
     pub authorities: Option<Vec<u8>>,
     group_priority: i64,
-    priority: i64,
+    version_priority: i64,
 }
 
 impl Extension {
@@ -57,18 +58,18 @@ impl Extension {
             name: key.rsplit('/').next()?.to_owned(),
             group: text(&spec["group"])?,
             version: text(&spec["version"])?,
-            changed: record.mod_revision,
+            mod_revision: record.mod_revision,
             service: (text(&service["namespace"])?, text(&service["name"])?),
-            port: port.map_or(Some(PORT), |port| u16::try_from(port).ok())?,
+            port: port.map_or(Some(DEFAULT_PORT), |port| u16::try_from(port).ok())?,
             authorities: (spec["insecureSkipTLSVerify"] != true)
                 .then(|| decode_base64(&spec["caBundle"])),
             group_priority: number("groupPriorityMinimum"),
-            priority: number("versionPriority"),
+            version_priority: number("versionPriority"),
         })
     }
 
     /// The extension that serves this path below `/apis`, if there is one.
-    pub fn at(view: &View, path: &str) -> Option<Self> {
+    pub fn for_path(view: &View, path: &str) -> Option<Self> {
         let mut parts = path.trim_matches('/').split('/');
         let (root, group, version) = (parts.next()?, parts.next()?, parts.next()?);
         if root != "apis" || is_built_in(group) {
@@ -100,7 +101,12 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
         groups.entry(&extension.group).or_default().push(extension);
     }
     for versions in groups.values_mut() {
-        versions.sort_by_key(|extension| (Reverse(extension.priority), rank(&extension.version)));
+        versions.sort_by_key(|extension| {
+            (
+                Reverse(extension.version_priority),
+                version_sort_key(&extension.version),
+            )
+        });
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     let highest_priority = |versions: &[&Extension]| {
@@ -113,7 +119,7 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
     groups
 }
 
-/// The groups of other servers, as `/apis` lists them.
+/// The groups of other servers, for the older (not aggregated) form of `/apis`.
 pub fn groups(extensions: &[Extension]) -> Vec<Value> {
     let version = |extension: &&Extension| json!({"groupVersion": extension.group_version(), "version": extension.version});
     let group = |(name, versions): (&str, Vec<&Extension>)| {
@@ -123,14 +129,14 @@ pub fn groups(extensions: &[Extension]) -> Vec<Value> {
     by_group(extensions).into_iter().map(group).collect()
 }
 
-/// The groups of other servers with their resources, for the aggregated form of `/apis`. `last_response` gives the
+/// The groups of other servers with their resources, for the aggregated form of `/apis`. `last_reported` gives the
 /// resources that a server last reported, and whether they are still current.
 pub fn aggregated(
     extensions: &[Extension],
-    last_response: impl Fn(&Extension) -> (Vec<Value>, bool),
+    last_reported: impl Fn(&Extension) -> (Vec<Value>, bool),
 ) -> Vec<Value> {
     let version = |extension: &&Extension| {
-        let (resources, is_current) = last_response(extension);
+        let (resources, is_current) = last_reported(extension);
         // `Stale` tells clients that this version may be incomplete. Clients still use the other groups and versions.
         let freshness = if is_current { "Current" } else { "Stale" };
         json!({"version": extension.version, "freshness": freshness, "resources": resources})
@@ -172,7 +178,7 @@ pub fn merge(groups: &mut Vec<Value>, extension_groups: Vec<Value>) {
 
 /// Converts a server's resource list to the aggregated form, where subresources are nested in their resource.
 pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
-    let kind = |entry: &APIResource| {
+    let response_kind = |entry: &APIResource| {
         let or_default = |value: &Option<String>, default: &str| match value.as_deref() {
             None | Some("") => default.to_owned(),
             Some(value) => value.to_owned(),
@@ -183,12 +189,12 @@ pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
     let resource = |entry: &APIResource| {
         let subresources = entries.iter().filter_map(|subresource| {
             let name = subresource.name.strip_prefix(&entry.name)?.strip_prefix('/')?;
-            Some(json!({"subresource": name, "responseKind": kind(subresource), "verbs": subresource.verbs}))
+            Some(json!({"subresource": name, "responseKind": response_kind(subresource), "verbs": subresource.verbs}))
         });
         let subresources: Vec<Value> = subresources.collect();
         let mut resource = json!({
             "resource": entry.name,
-            "responseKind": kind(entry),
+            "responseKind": response_kind(entry),
             "scope": if entry.namespaced { "Namespaced" } else { "Cluster" },
             "singularResource": entry.singular_name,
             "verbs": entry.verbs,
@@ -206,11 +212,11 @@ pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
         }
         resource
     };
-    // Each repetition of a resource would repeat all its subresources.
-    let mut names = BTreeSet::new();
+    // Skip resources that the server lists more than once. Each duplicate would also copy all subresources.
+    let mut seen_names = BTreeSet::new();
     let top_level = entries
         .iter()
-        .filter(|entry| !entry.name.contains('/') && names.insert(entry.name.clone()));
+        .filter(|entry| !entry.name.contains('/') && seen_names.insert(entry.name.clone()));
     top_level.map(resource).collect()
 }
 
@@ -218,17 +224,22 @@ pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
 mod tests {
     use super::*;
 
-    fn extension(version: &str, group: &str, group_priority: i64, priority: i64) -> Extension {
+    fn extension(
+        version: &str,
+        group: &str,
+        group_priority: i64,
+        version_priority: i64,
+    ) -> Extension {
         Extension {
             name: format!("{version}.{group}"),
             group: group.to_owned(),
             version: version.to_owned(),
-            changed: 1,
+            mod_revision: 1,
             service: ("default".to_owned(), "frogs".to_owned()),
-            port: PORT,
+            port: DEFAULT_PORT,
             authorities: None,
             group_priority,
-            priority,
+            version_priority,
         }
     }
 
@@ -260,19 +271,23 @@ mod tests {
     #[test]
     fn a_group_may_have_versions_of_several_servers() {
         let version = |version: &str, server: &str| json!({"version": version, "of": server});
-        for list in [
+        // A group in the older form, and a group in the aggregated form.
+        for group_with in [
             |versions: Value| json!({"name": "a", "versions": versions}),
             |versions: Value| json!({"metadata": {"name": "a"}, "versions": versions}),
         ] {
-            let mut groups = vec![list(json!([version("v1", "own"), version("v2", "own")]))];
-            let others = list(json!([version("v2", "other"), version("v3", "other")]));
+            let mut groups = vec![group_with(json!([
+                version("v1", "own"),
+                version("v2", "own")
+            ]))];
+            let others = group_with(json!([version("v2", "other"), version("v3", "other")]));
             merge(&mut groups, vec![others, json!({"name": "b"})]);
             let expected = [
                 version("v1", "own"),
                 version("v2", "other"),
                 version("v3", "other"),
             ];
-            assert_eq!(groups, [list(json!(expected)), json!({"name": "b"})]);
+            assert_eq!(groups, [group_with(json!(expected)), json!({"name": "b"})]);
         }
     }
 

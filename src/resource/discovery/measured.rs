@@ -10,7 +10,7 @@ pub const VERSION: &str = "v1beta1";
 /// Group and version.
 pub const API_VERSION: &str = "metrics.k8s.io/v1beta1";
 
-/// Each resource, its kind, and whether it is namespaced.
+/// The resources of the metrics API, as (plural name, kind, whether the resource is namespaced).
 const RESOURCES: [(&str, &str, bool); 2] = [
     ("nodes", "NodeMetrics", false),
     ("pods", "PodMetrics", true),
@@ -33,13 +33,13 @@ pub(super) fn aggregated() -> Value {
         {"version": VERSION, "resources": resources, "freshness": "Current"}]})
 }
 
-/// The group's entry in the list of groups.
+/// The group's entry in the older (not aggregated) form of `/apis`.
 pub(super) fn group() -> Value {
     let version = json!({"groupVersion": API_VERSION, "version": VERSION});
     json!({"name": GROUP, "versions": [version], "preferredVersion": version})
 }
 
-/// `/apis/metrics.k8s.io/v1beta1`.
+/// The list of resources that is served at `/apis/metrics.k8s.io/v1beta1`.
 pub(super) fn resources() -> Value {
     let resources = RESOURCES.iter().map(|(plural, kind, namespaced)| {
         json!({"name": plural, "singularName": "", "namespaced": namespaced, "kind": kind, "verbs": VERBS})

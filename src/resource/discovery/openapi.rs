@@ -1,8 +1,9 @@
 //! OpenAPI v3 documents, one for each API group and version. They are built on request from the built-in types in
 //! `resource::schema`. The module [`v2`] combines all groups and versions into one document.
 //!
-//! This file makes the schemas, which `kubectl explain` reads; `paths` makes the operations. `http/descriptions.rs` adds the
-//! descriptions. The server does not cache documents, because they are large and a client fetches each document only once.
+//! This file builds the schemas, which `kubectl explain` reads. The module `paths` builds the operations.
+//! `http/descriptions.rs` adds the descriptions. The server does not cache documents, because they are large and a
+//! client fetches each document only once.
 
 pub mod custom;
 mod parts;
@@ -40,7 +41,7 @@ pub struct Served<'a> {
 }
 
 impl<'a> Served<'a> {
-    /// Describes the kind of this row, with `no_effect_reason` unset.
+    /// Describes the kind of a row of the registry (the table of kinds), with `no_effect_reason` unset.
     pub fn of(row: &Row<'a>) -> Self {
         Self {
             group: row.group,
@@ -55,7 +56,7 @@ impl<'a> Served<'a> {
     }
 
     /// The kind that a subresource accepts and returns.
-    fn kind_of(&self, subresource: &Subresource) -> Self {
+    fn subresource_kind(&self, subresource: &Subresource) -> Self {
         if subresource.kind.is_empty() {
             return *self;
         }
@@ -90,7 +91,8 @@ impl<'a> Served<'a> {
         format!("{}/{}", self.group, self.version)
     }
 
-    fn ty(&self) -> Option<&'static Type> {
+    /// The type that describes the kind's fields; `None` if the kind has no built-in type.
+    fn built_in_type(&self) -> Option<&'static Type> {
         schema::root(&self.api_version(), self.kind)
     }
 
@@ -100,15 +102,15 @@ impl<'a> Served<'a> {
 
     /// The schema name of a kind that has no built-in type, e.g. `com.example.v1.Frog`. The parts of the group are
     /// reversed, as Kubernetes does for custom resources.
-    fn custom_name(&self) -> String {
+    fn custom_schema_name(&self) -> String {
         let group: Vec<&str> = self.group.rsplit('.').collect();
         format!("{}.{}.{}", group.join("."), self.version, self.kind)
     }
 
     /// The name of the kind's schema. The schema of a list of this kind has the same name with the suffix `List`.
     fn schema_name(&self) -> String {
-        let built_in = self.ty().map(|ty| component_name(ty.name));
-        built_in.unwrap_or_else(|| self.custom_name())
+        let built_in = self.built_in_type().map(|ty| component_name(ty.name));
+        built_in.unwrap_or_else(|| self.custom_schema_name())
     }
 }
 
@@ -123,7 +125,7 @@ pub fn index(served: &[Served<'_>]) -> Value {
     let paths: BTreeSet<String> = served.iter().map(Served::root_path).collect();
     let entry = |path: String| {
         let kinds = served.iter().filter(|kind| kind.root_path() == path);
-        let format_hash = fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]);
+        let format_hash = fnv::hash(fnv::INITIAL_STATE, &[FORMAT_VERSION]);
         let hash = kinds.fold(
             fnv::hash(format_hash, schema::text().as_bytes()),
             |hash, kind| fnv::hash(hash, format!("{kind:?}").as_bytes()),
@@ -162,22 +164,23 @@ fn info() -> Value {
 /// The schemas of these kinds, and all schemas that they refer to.
 fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
     let mut schemas = Map::new();
-    let common = ["DeleteOptions", "Status"].map(|kind| schema::root("v1", kind));
-    let mut pending: Vec<&'static Type> = common.into_iter().flatten().collect();
+    let common_types = ["DeleteOptions", "Status"].map(|kind| schema::root("v1", kind));
+    let mut types_to_add: Vec<&'static Type> = common_types.into_iter().flatten().collect();
     for kind in kinds {
         if kind.verbs.contains(&"list") {
             schemas.insert(format!("{}List", kind.schema_name()), list_schema(kind));
         }
-        let subresources = kind.subresources.iter();
-        pending.extend(subresources.filter_map(|subresource| kind.kind_of(subresource).ty()));
-        if let Some(ty) = kind.ty() {
-            pending.push(ty);
+        for subresource in kind.subresources {
+            types_to_add.extend(kind.subresource_kind(subresource).built_in_type());
+        }
+        if let Some(ty) = kind.built_in_type() {
+            types_to_add.push(ty);
         } else {
-            pending.push(schema::metadata());
-            schemas.insert(kind.custom_name(), custom_schema(kind));
+            types_to_add.push(schema::metadata());
+            schemas.insert(kind.custom_schema_name(), custom_schema(kind));
         }
     }
-    while let Some(ty) = pending.pop() {
+    while let Some(ty) = types_to_add.pop() {
         let name = component_name(ty.name);
         if schemas.contains_key(&name) {
             continue;
@@ -185,7 +188,7 @@ fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
         schemas.insert(name, object_schema(ty));
         for leaf in ty.fields().iter().map(|field| field.shape.leaf()) {
             match leaf {
-                Leaf::Object(id) => pending.push(id.get()),
+                Leaf::Object(id) => types_to_add.push(id.get()),
                 _ => {
                     if let Some((name, schema)) = scalar_component(leaf) {
                         schemas.insert(component_name(name), schema);
@@ -196,26 +199,27 @@ fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
     }
     for (ty, reason) in kinds
         .iter()
-        .filter_map(|kind| kind.ty().zip(kind.no_effect_reason))
+        .filter_map(|kind| kind.built_in_type().zip(kind.no_effect_reason))
     {
         schemas[&component_name(ty.name)]["description"] = reason.into();
     }
     schemas
 }
 
+/// The key of a built-in type in `components.schemas`.
 fn component_name(name: &str) -> String {
     format!("io.k8s.{name}")
 }
 
-/// A reference to the schema of this name. It is inside `allOf`, as in Kubernetes' documents, because `$ref` does not allow
-/// other fields beside it.
+/// A reference to the schema of this name. As in Kubernetes' documents, the `$ref` is wrapped in `allOf`, because an
+/// object with `$ref` may have no other fields.
 fn reference(name: &str) -> Value {
     json!({"allOf": [{ "$ref": format!("#/components/schemas/{name}") }]})
 }
 
 fn list_schema(kind: &Served<'_>) -> Value {
-    let mut list_gvk = kind.group_version_kind();
-    list_gvk["kind"] = format!("{}List", kind.kind).into();
+    let mut list_kind = kind.group_version_kind();
+    list_kind["kind"] = format!("{}List", kind.kind).into();
     json!({
         "type": "object",
         "description": format!("A list of objects of the kind {}.", kind.kind),
@@ -226,10 +230,11 @@ fn list_schema(kind: &Served<'_>) -> Value {
             "metadata": reference(&component_name("apimachinery.pkg.apis.meta.v1.ListMeta")),
             "items": {"type": "array", "items": reference(&kind.schema_name())},
         },
-        "x-kubernetes-group-version-kind": [list_gvk],
+        "x-kubernetes-group-version-kind": [list_kind],
     })
 }
 
+/// The schema of a kind that has no built-in type. It allows any fields.
 fn custom_schema(kind: &Served<'_>) -> Value {
     json!({
         "type": "object",
@@ -309,6 +314,7 @@ fn shape_schema(shape: Shape) -> Value {
     }
 }
 
+/// The schema of a value that is not a list or a map: a scalar, or a reference to another schema.
 fn leaf_schema(leaf: Leaf) -> Value {
     let name = match leaf {
         Leaf::Object(id) => Some(id.get().name),

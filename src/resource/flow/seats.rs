@@ -3,7 +3,7 @@
 //!
 //! This is simpler than Kubernetes in three ways:
 //! - Each request takes one seat, even a request that lists many objects.
-//! - Queues take turns, one request each, no matter how long the requests run.
+//! - The queues are served round-robin, one request per turn, no matter how long the requests run.
 //! - Free seats are lent immediately, not every ten seconds.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::Objects;
 
-/// The number of seats that all levels of a node share. Kubernetes has three times as many, but Kagero serves requests
-/// on a single thread.
+/// The number of seats that all levels of a node share. Kubernetes has three times as many. Kagero has fewer, because
+/// it serves requests on a single thread.
 const TOTAL_SEATS: u64 = 200;
 /// The maximum number of queues for one flow (`handSize`). Validation refuses larger values, but older Kagero versions
 /// may have stored objects with larger values.
@@ -48,8 +48,8 @@ pub enum Refusal {
 #[derive(Debug)]
 struct Level<W> {
     limits: Limits,
-    in_use: u64,
-    /// The waiting requests, by queue number and then by request number.
+    seats_in_use: u64,
+    /// The waiting requests, by queue number and then by ticket number.
     queues: BTreeMap<u64, BTreeMap<u64, W>>,
     /// The queue whose turn is next.
     next_queue: u64,
@@ -59,11 +59,14 @@ struct Level<W> {
 #[derive(Debug, Default)]
 struct Limits {
     is_limited: bool,
+    /// The level's own share of [`TOTAL_SEATS`].
     nominal_seats: u64,
+    /// How many of the nominal seats other levels may borrow.
     lendable_seats: u64,
-    borrowed_max: u64,
+    borrowed_seats_max: u64,
     /// The number of queues. 0 means that a request without a seat is refused immediately.
-    queues: u64,
+    queue_count: u64,
+    /// The number of queues that one flow may use.
     hand_size: u64,
     queue_length_max: u64,
 }
@@ -82,43 +85,46 @@ impl<W> Seats<W> {
     pub fn configure(&mut self, levels: &Objects) -> Vec<W> {
         self.levels.retain(|_, level| {
             level.limits = Limits::default();
-            level.in_use > 0 || !level.queues.is_empty()
+            level.seats_in_use > 0 || !level.queues.is_empty()
         });
         let total_shares = levels.values().map(shares).sum();
-        for (name, object) in levels {
-            let level = self.levels.entry(name.clone()).or_insert_with(|| Level {
-                limits: Limits::default(),
-                in_use: 0,
-                queues: BTreeMap::new(),
-                next_queue: 0,
-            });
+        for (level_name, object) in levels {
+            let level = self
+                .levels
+                .entry(level_name.clone())
+                .or_insert_with(|| Level {
+                    limits: Limits::default(),
+                    seats_in_use: 0,
+                    queues: BTreeMap::new(),
+                    next_queue: 0,
+                });
             level.limits = Limits::of(object, total_shares);
         }
         self.dispatch()
     }
 
-    /// Gives a request a seat in the level `name`. If no seat is free, queues the request with the handle that `waker`
+    /// Gives a request a seat in the named level. If no seat is free, queues the request with the handle that `waker`
     /// returns. Returns `Ok(None)` if the level does not exist.
     pub fn acquire(
         &mut self,
-        name: &str,
-        flow: u64,
+        level_name: &str,
+        flow_hash: u64,
         waker: impl FnOnce() -> W,
     ) -> Result<Option<Ticket>, Refusal> {
-        let has_seat = self
+        let has_free_seat = self
             .levels
-            .get(name)
-            .is_some_and(|level| level.has_seat(|| self.can_lend()));
-        let Some(level) = self.levels.get_mut(name) else {
+            .get(level_name)
+            .is_some_and(|level| level.has_free_seat(|| self.can_lend()));
+        let Some(level) = self.levels.get_mut(level_name) else {
             return Ok(None);
         };
         self.last_ticket_number += 1;
         let number = self.last_ticket_number;
-        let queue = if has_seat {
-            level.in_use += 1;
+        let queue = if has_free_seat {
+            level.seats_in_use += 1;
             None
         } else {
-            let queue = level.shortest_queue(flow)?;
+            let queue = level.shortest_queue(flow_hash)?;
             level
                 .queues
                 .entry(queue)
@@ -130,16 +136,16 @@ impl<W> Seats<W> {
     }
 
     /// Frees a seat, or a place in a queue. Returns the waiting requests that got a seat as a result.
-    pub fn release(&mut self, name: &str, ticket: Ticket) -> Vec<W> {
+    pub fn release(&mut self, level_name: &str, ticket: Ticket) -> Vec<W> {
         let level = self
             .levels
-            .get_mut(name)
+            .get_mut(level_name)
             .expect("a level is not removed while it has requests");
         let waker = ticket
             .queue
             .and_then(|queue| level.remove(queue, ticket.number));
         if waker.is_none() {
-            level.in_use -= 1;
+            level.seats_in_use -= 1;
         }
         self.dispatch()
     }
@@ -148,13 +154,18 @@ impl<W> Seats<W> {
     /// always use all its own seats, even while other levels have borrowed them.
     fn can_lend(&self) -> bool {
         let (mut offered, mut borrowed) = (0, 0);
-        for Level { limits, in_use, .. } in self.levels.values() {
+        for Level {
+            limits,
+            seats_in_use,
+            ..
+        } in self.levels.values()
+        {
             offered += limits
                 .nominal_seats
-                .saturating_sub(*in_use)
+                .saturating_sub(*seats_in_use)
                 .min(limits.lendable_seats);
             if limits.is_limited {
-                borrowed += in_use.saturating_sub(limits.nominal_seats);
+                borrowed += seats_in_use.saturating_sub(limits.nominal_seats);
             }
         }
         offered > borrowed
@@ -162,37 +173,41 @@ impl<W> Seats<W> {
 
     /// Gives free seats to waiting requests. The level that has borrowed the fewest seats is served first.
     fn dispatch(&mut self) -> Vec<W> {
-        let next = || {
+        let dispatch_one = || {
             let can_lend = self.can_lend();
             self.levels
                 .values_mut()
-                .filter(|level| !level.queues.is_empty() && level.has_seat(|| can_lend))
-                .min_by_key(|level| level.in_use as i64 - level.limits.nominal_seats as i64)?
+                .filter(|level| !level.queues.is_empty() && level.has_free_seat(|| can_lend))
+                .min_by_key(|level| level.seats_in_use as i64 - level.limits.nominal_seats as i64)?
                 .dispatch_next()
         };
-        std::iter::from_fn(next).collect()
+        std::iter::from_fn(dispatch_one).collect()
     }
 }
 
 impl<W> Level<W> {
-    fn has_seat(&self, can_lend: impl FnOnce() -> bool) -> bool {
+    fn has_free_seat(&self, can_lend: impl FnOnce() -> bool) -> bool {
         let limits = &self.limits;
         !limits.is_limited
-            || self.in_use < limits.nominal_seats
-            || self.in_use - limits.nominal_seats < limits.borrowed_max && can_lend()
+            || self.seats_in_use < limits.nominal_seats
+            || self.seats_in_use - limits.nominal_seats < limits.borrowed_seats_max && can_lend()
     }
 
-    /// Chooses the shortest queue in the flow's "hand": the few queues that the flow's hash selects ("shuffle sharding").
-    /// Two flows rarely have the same hand, so a busy flow rarely fills all queues of another flow.
-    fn shortest_queue(&self, mut flow: u64) -> Result<u64, Refusal> {
+    /// Chooses the shortest queue in the flow's hand. A hand is a small set of queues that the flow's hash selects
+    /// (shuffle sharding). Two flows rarely have the same hand, so a busy flow rarely fills all queues of another flow.
+    fn shortest_queue(&self, mut flow_hash: u64) -> Result<u64, Refusal> {
         let limits = &self.limits;
         let mut hand: Vec<u64> = Vec::new();
-        for remaining in (1..=limits.queues).rev().take(limits.hand_size as usize) {
-            // `flow % remaining` is an index among the queues that are not in the hand yet. Convert it to a queue number.
+        for remaining_queues in (1..=limits.queue_count)
+            .rev()
+            .take(limits.hand_size as usize)
+        {
+            // `flow_hash % remaining_queues` is an index among the queues that are not in the hand yet. Convert it to a
+            // queue number.
             let skip_chosen = |queue, chosen: &u64| queue + u64::from(*chosen <= queue);
-            hand.push(hand.iter().fold(flow % remaining, skip_chosen));
+            hand.push(hand.iter().fold(flow_hash % remaining_queues, skip_chosen));
             hand.sort_unstable();
-            flow /= remaining;
+            flow_hash /= remaining_queues;
         }
         let length = |queue| self.queues.get(&queue).map_or(0, BTreeMap::len) as u64;
         match hand.into_iter().min_by_key(|queue| length(*queue)) {
@@ -211,7 +226,7 @@ impl<W> Level<W> {
             .next()?;
         let number = *waiting.keys().next()?;
         self.next_queue = queue + 1;
-        self.in_use += 1;
+        self.seats_in_use += 1;
         self.remove(queue, number)
     }
 
@@ -229,7 +244,7 @@ impl Limits {
     fn of(level: &Value, total_shares: u64) -> Self {
         let settings = settings(level);
         let nominal_seats = (TOTAL_SEATS * shares(level)).div_ceil(total_shares.max(1));
-        let percent_of = |field: &str| {
+        let percent_of_nominal_seats = |field: &str| {
             settings[field]
                 .as_u64()
                 .map(|percent| (nominal_seats * percent + 50) / 100)
@@ -242,15 +257,17 @@ impl Limits {
         Self {
             is_limited: level["spec"]["type"] == "Limited",
             nominal_seats,
-            lendable_seats: percent_of("lendablePercent").unwrap_or(0),
-            borrowed_max: percent_of("borrowingLimitPercent").unwrap_or(u64::MAX),
-            queues: queuing("queues"),
+            lendable_seats: percent_of_nominal_seats("lendablePercent").unwrap_or(0),
+            borrowed_seats_max: percent_of_nominal_seats("borrowingLimitPercent")
+                .unwrap_or(u64::MAX),
+            queue_count: queuing("queues"),
             hand_size: queuing("handSize").min(HAND_SIZE_MAX),
             queue_length_max: queuing("queueLengthLimit"),
         }
     }
 }
 
+/// The `spec.limited` or `spec.exempt` of a PriorityLevelConfiguration, depending on its type.
 fn settings(level: &Value) -> &Value {
     let spec = &level["spec"];
     spec.get("limited").unwrap_or(&spec["exempt"])

@@ -6,43 +6,56 @@ use super::*;
 use crate::resource::kinds::flow_control::default_objects;
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, UNAUTHENTICATED};
 
-fn standard_objects() -> [Objects; 2] {
+/// The default `[FlowSchemas, PriorityLevelConfigurations]` of a cluster.
+fn default_schemas_and_levels() -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|kind_plural| {
         let objects = default_objects().filter(|(plural, _)| *plural == kind_plural);
         objects
-            .map(|(_, object)| (text(&object["metadata"]["name"]), object))
+            .map(|(_, object)| (string_or_empty(&object["metadata"]["name"]), object))
             .collect()
     })
 }
 
 #[test]
 fn system_requests_get_other_priority_levels_than_user_requests() {
-    let [schemas, levels] = standard_objects();
+    let [schemas, levels] = default_schemas_and_levels();
     let schemas = Schemas::new(&schemas, &levels);
-    let pods = Access::to("list", "", "pods", "");
-    let lease = Access::to("update", "coordination.k8s.io", "leases", "a");
+    let list_pods = Access::to("list", "", "pods", "");
+    let update_lease = Access::to("update", "coordination.k8s.io", "leases", "a");
     for (user, access, level) in [
-        (User::new("a", &[ADMINS, AUTHENTICATED]), pods, "exempt"),
+        (
+            User::new("a", &[ADMINS, AUTHENTICATED]),
+            list_pods,
+            "exempt",
+        ),
         (
             User::service_account("kube-system", "a"),
-            lease,
+            update_lease,
             "leader-election",
         ),
         (
             User::service_account("kube-system", "a"),
-            pods,
+            list_pods,
             "workload-high",
         ),
-        (User::service_account("shop", "a"), lease, "workload-low"),
-        (User::new("a", &[AUTHENTICATED]), pods, "global-default"),
-        (User::new("a", &[UNAUTHENTICATED]), pods, "catch-all"),
+        (
+            User::service_account("shop", "a"),
+            update_lease,
+            "workload-low",
+        ),
+        (
+            User::new("a", &[AUTHENTICATED]),
+            list_pods,
+            "global-default",
+        ),
+        (User::new("a", &[UNAUTHENTICATED]), list_pods, "catch-all"),
     ] {
         assert_eq!(schemas.find(&user, &access).unwrap().level, level);
     }
 }
 
 #[test]
-fn a_schema_matches_only_with_its_subject_its_rule_and_an_existing_level() {
+fn a_schema_matches_only_if_subject_and_rule_match_and_its_level_exists() {
     let rule = json!({
         "subjects": [{"serviceAccount": {"namespace": "shop", "name": "*"}}],
         "resourceRules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "namespaces": ["a", "b"]}],
@@ -53,40 +66,45 @@ fn a_schema_matches_only_with_its_subject_its_rule_and_an_existing_level() {
             "distinguisherMethod": {"type": "ByNamespace"}});
         (name.to_owned(), json!({"spec": spec}))
     };
-    let schemas = [("a", "none"), ("b", "exempt"), ("c", "exempt")].map(schema);
-    let schemas = Schemas::new(&schemas.into(), &standard_objects()[1]);
-    let [shop_account, other] =
+    let schemas = [("a", "missing-level"), ("b", "exempt"), ("c", "exempt")].map(schema);
+    let schemas = Schemas::new(&schemas.into(), &default_schemas_and_levels()[1]);
+    let [shop_account, other_account] =
         ["shop", "other"].map(|namespace| User::service_account(namespace, "a"));
-    let pod = |namespace| Access::to("get", "", "pods", namespace);
-    let path = |path| Access {
+    let get_pod = |namespace| Access::to("get", "", "pods", namespace);
+    let get_path = |path| Access {
         verb: "get",
         target: Target::Path(path),
     };
-    let found = schemas.find(&shop_account, &pod("a")).unwrap();
-    assert_eq!(found.name, "b");
+    let matched_schema = schemas.find(&shop_account, &get_pod("a")).unwrap();
+    assert_eq!(matched_schema.name, "b");
     assert_eq!(
-        found.flow(&shop_account, &pod("a")),
-        found.flow(&other, &pod("a"))
+        matched_schema.flow_hash(&shop_account, &get_pod("a")),
+        matched_schema.flow_hash(&other_account, &get_pod("a"))
     );
     assert_ne!(
-        found.flow(&shop_account, &pod("a")),
-        found.flow(&shop_account, &pod("b"))
+        matched_schema.flow_hash(&shop_account, &get_pod("a")),
+        matched_schema.flow_hash(&shop_account, &get_pod("b"))
     );
-    assert!(schemas.find(&shop_account, &path("/openapi/v3")).is_some());
-    assert!(schemas.find(&other, &pod("a")).is_none());
-    let log = Access::to("get", "", "pods/log", "a");
-    for access in [pod(""), pod("c"), log, path("/metrics")] {
+    assert!(
+        schemas
+            .find(&shop_account, &get_path("/openapi/v3"))
+            .is_some()
+    );
+    assert!(schemas.find(&other_account, &get_pod("a")).is_none());
+    let get_log = Access::to("get", "", "pods/log", "a");
+    for access in [get_pod(""), get_pod("c"), get_log, get_path("/metrics")] {
         assert!(schemas.find(&shop_account, &access).is_none(), "{access:?}");
     }
 }
 
-/// Creates two levels. `small` has one seat and the given settings. `large` has 199 seats, and lends `lendable_percent`.
-fn seats(mut small: Value, lendable_percent: u64) -> Seats<u64> {
-    small["nominalConcurrencyShares"] = json!(1);
+/// Creates two levels. The level `small` has one seat and `small_settings`. The level `large` has 199 seats, and lends
+/// `lendable_percent` percent of them.
+fn two_levels(mut small_settings: Value, lendable_percent: u64) -> Seats<u64> {
+    small_settings["nominalConcurrencyShares"] = json!(1);
     let large = json!({"nominalConcurrencyShares": 199, "lendablePercent": lendable_percent});
     let level = |limited| json!({"spec": {"type": "Limited", "limited": limited}});
     let levels = [
-        ("small".into(), level(small)),
+        ("small".into(), level(small_settings)),
         ("large".into(), level(large)),
     ];
     let mut seats = Seats::default();
@@ -107,22 +125,32 @@ fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
 
 #[test]
 fn a_new_flow_does_not_wait_for_the_full_queues_of_another_flow() {
-    let mut seats = seats(queuing_settings(), 0);
-    let busy = flood(&mut seats, "small");
-    assert_eq!(busy.len(), 1 + 2 * 3);
+    let mut seats = two_levels(queuing_settings(), 0);
+    let busy_tickets = flood(&mut seats, "small");
+    assert_eq!(
+        busy_tickets.len(),
+        1 + 2 * 3,
+        "one seat, and two queues of three requests"
+    );
     assert_eq!(
         seats.acquire("small", 0, || 0).err(),
         Some(Refusal::QueueFull)
     );
-    let quiet = seats.acquire("small", 5, || 99).unwrap().unwrap();
-    for (finished, next) in [(busy[0], 1), (busy[1], 2), (busy[2], 99), (quiet, 3)] {
-        assert_eq!(seats.release("small", finished), [next]);
+    let quiet_flow = 5;
+    let quiet_ticket = seats.acquire("small", quiet_flow, || 99).unwrap().unwrap();
+    for (finished, woken_handle) in [
+        (busy_tickets[0], 1),
+        (busy_tickets[1], 2),
+        (busy_tickets[2], 99),
+        (quiet_ticket, 3),
+    ] {
+        assert_eq!(seats.release("small", finished), [woken_handle]);
     }
 }
 
 #[test]
 fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all_its_requests() {
-    let mut seats = seats(queuing_settings(), 0);
+    let mut seats = two_levels(queuing_settings(), 0);
     let tickets = flood(&mut seats, "small");
     assert!(seats.release("small", tickets[6]).is_empty());
     assert_eq!(seats.configure(&Objects::new()), [1, 2, 3, 4, 5]);
@@ -132,15 +160,15 @@ fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all_its_requests() {
 }
 
 #[test]
-fn a_level_borrows_only_what_is_offered_and_never_takes_seats_away() {
-    for (small, percent, expected) in [
+fn a_level_borrows_only_offered_seats_and_the_lender_can_still_use_all_its_seats() {
+    for (small_settings, lendable_percent, expected_seats) in [
         (json!({}), 0, 1),
         (json!({}), 10, 21),
         (json!({"borrowingLimitPercent": 300}), 10, 4),
     ] {
-        let mut seats = seats(small, percent);
+        let mut seats = two_levels(small_settings, lendable_percent);
         let tickets = flood(&mut seats, "small");
-        assert_eq!(tickets.len(), expected);
+        assert_eq!(tickets.len(), expected_seats);
         assert_eq!(flood(&mut seats, "large").len(), 199);
         for ticket in tickets {
             seats.release("small", ticket);

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, status, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{ensure_object, items, set_default};
+use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 use crate::resource::validate::admission;
 
 pub(super) const LIMIT_RANGE: Kind = Kind {
@@ -20,25 +20,28 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
     namespaced: true,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, text("Created At", "When it was created")],
+    columns: &[
+        NAME_COLUMN,
+        text_column("Created At", "When it was created"),
+    ],
     cells: |object, _| {
         vec![
             name(object),
             text_or(&object["metadata"]["creationTimestamp"], ""),
         ]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        default: apply_defaults,
+        set_defaults: set_limit_range_defaults,
         validate: admission::limit_range,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 /// Fills in a LimitRange's defaults. A missing `default` (the default limit) is copied from `max`. A missing
 /// `defaultRequest` is copied from `default`, or from `min` if there is no `default`.
-fn apply_defaults(object: &mut Value) {
-    for item in items(ensure_object(object, "spec"), "limits") {
+fn set_limit_range_defaults(object: &mut Value) {
+    for item in items_mut(ensure_object(object, "spec"), "limits") {
         if item["type"] != "Container" {
             continue;
         }
@@ -65,34 +68,35 @@ pub(super) const QUOTA: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("", "ResourceQuota")],
+    subresources: &[status_subresource("", "ResourceQuota")],
     columns: &[
-        NAME,
-        text(
+        NAME_COLUMN,
+        text_column(
             "Request",
             "Used / allowed amounts of requests and object counts",
         ),
-        text("Limit", "Used / allowed amounts of limits"),
-        AGE,
+        text_column("Limit", "Used / allowed amounts of limits"),
+        AGE_COLUMN,
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
         validate: admission::quota,
         validate_update: admission::quota_update,
         warn: admission::quota_warnings,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
-    let hard = object["status"]["hard"].as_object();
-    let usage_cell = |is_limits: bool| {
-        let amounts = hard.into_iter().flatten();
-        let amounts = amounts.filter(|(name, _)| name.starts_with("limits") == is_limits);
-        let entries = amounts.map(|(name, hard)| {
+    let hard_limits = object["status"]["hard"].as_object();
+    // The column `Limit` shows the resources whose names start with `limits`. The column `Request` shows all others.
+    let usage_cell = |is_limit_column: bool| {
+        let amounts = hard_limits.into_iter().flatten();
+        let amounts = amounts.filter(|(name, _)| name.starts_with("limits") == is_limit_column);
+        let entries = amounts.map(|(name, allowed)| {
             let used = object["status"]["used"][name].as_str().unwrap_or("0");
-            format!("{name}: {used}/{}", hard.as_str().unwrap_or_default())
+            format!("{name}: {used}/{}", allowed.as_str().unwrap_or_default())
         });
         json!(entries.collect::<Vec<_>>().join(", "))
     };
@@ -114,7 +118,7 @@ mod tests {
             {"type": "Container", "max": {"cpu": "2"}, "min": {"cpu": "1", "memory": "1Mi"}},
             {"type": "Pod", "max": {"cpu": "3"}},
         ]}});
-        apply_defaults(&mut range);
+        set_limit_range_defaults(&mut range);
         let limits = &range["spec"]["limits"];
         assert_eq!(limits[0]["default"], json!({"cpu": "2"}));
         assert_eq!(

@@ -1,13 +1,13 @@
-//! The registry rows of admission policies and their bindings. They are applied in `webhook/policy.rs` and
+//! The registry rows of admission policies and their bindings. The policies are applied in `webhook/policy.rs` and
 //! `plan/policies.rs`.
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, count, status, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{ensure_object, items, set_default};
-use crate::resource::validate::admission_policy as rules;
+use crate::resource::schema::json::{ensure_object, items_mut, set_default};
+use crate::resource::validate::admission_policy as validate;
 use crate::resource::webhook::GROUP;
 
 pub(super) const VALIDATING: Kind = Kind {
@@ -20,28 +20,28 @@ pub(super) const VALIDATING: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     verbs: VERBS,
-    subresources: &[status(GROUP, "ValidatingAdmissionPolicy")],
+    subresources: &[status_subresource(GROUP, "ValidatingAdmissionPolicy")],
     columns: &[
-        NAME,
-        count("Validations", "How many rules it has"),
-        text("ParamKind", "The kind of its parameters"),
-        AGE,
+        NAME_COLUMN,
+        integer_column("Validations", "How many rules it has"),
+        text_column("ParamKind", "The kind of its parameters"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
-        let rules = object["spec"]["validations"].as_array().map_or(0, Vec::len);
+        let validation_count = object["spec"]["validations"].as_array().map_or(0, Vec::len);
         vec![
             name(object),
-            json!(rules),
+            json!(validation_count),
             param_kind(object),
             age(object, now),
         ]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        default: apply_defaults,
-        validate: rules::validating,
-        ..Rules::NONE
+        has_generation: true,
+        set_defaults: set_policy_defaults,
+        validate: validate::validating,
+        ..Rules::DEFAULT
     },
 };
 
@@ -51,26 +51,26 @@ pub(super) const MUTATING: Kind = Kind {
     singular: "mutatingadmissionpolicy",
     subresources: &[],
     columns: &[
-        NAME,
-        count("Mutations", "How many changes it makes"),
-        text("ParamKind", "The kind of its parameters"),
-        AGE,
+        NAME_COLUMN,
+        integer_column("Mutations", "How many changes it makes"),
+        text_column("ParamKind", "The kind of its parameters"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
-        let mutations = object["spec"]["mutations"].as_array().map_or(0, Vec::len);
+        let mutation_count = object["spec"]["mutations"].as_array().map_or(0, Vec::len);
         vec![
             name(object),
-            json!(mutations),
+            json!(mutation_count),
             param_kind(object),
             age(object, now),
         ]
     },
     rules: Rules {
-        default: |object| {
-            apply_defaults(object);
+        set_defaults: |object| {
+            set_policy_defaults(object);
             set_default(ensure_object(object, "spec"), "reinvocationPolicy", "Never");
         },
-        validate: rules::mutating,
+        validate: validate::mutating,
         ..VALIDATING.rules
     },
     ..VALIDATING
@@ -82,10 +82,10 @@ pub(super) const VALIDATING_BINDING: Kind = Kind {
     singular: "validatingadmissionpolicybinding",
     subresources: &[],
     columns: &[
-        NAME,
-        text("PolicyName", "The policy that it puts into effect"),
-        text("ParamRef", "The parameters"),
-        AGE,
+        NAME_COLUMN,
+        text_column("PolicyName", "The policy that it puts into effect"),
+        text_column("ParamRef", "The parameters"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -97,8 +97,8 @@ pub(super) const VALIDATING_BINDING: Kind = Kind {
         ]
     },
     rules: Rules {
-        default: set_binding_defaults,
-        validate: rules::validating_binding,
+        set_defaults: set_binding_defaults,
+        validate: validate::validating_binding,
         ..VALIDATING.rules
     },
     ..VALIDATING
@@ -109,7 +109,7 @@ pub(super) const MUTATING_BINDING: Kind = Kind {
     plural: "mutatingadmissionpolicybindings",
     singular: "mutatingadmissionpolicybinding",
     rules: Rules {
-        validate: rules::mutating_binding,
+        validate: validate::mutating_binding,
         ..VALIDATING_BINDING.rules
     },
     ..VALIDATING_BINDING
@@ -124,7 +124,7 @@ fn param_kind(object: &Value) -> Value {
     format!("{}/{}", text("apiVersion"), text("kind")).into()
 }
 
-fn apply_defaults(object: &mut Value) {
+fn set_policy_defaults(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "failurePolicy", "Fail");
     if spec["matchConstraints"].is_object() {
@@ -139,13 +139,13 @@ fn set_binding_defaults(object: &mut Value) {
     }
 }
 
-fn set_match_defaults(matching: &mut Value) {
-    set_default(matching, "matchPolicy", "Equivalent");
+fn set_match_defaults(match_resources: &mut Value) {
+    set_default(match_resources, "matchPolicy", "Equivalent");
     for selector in ["namespaceSelector", "objectSelector"] {
-        ensure_object(matching, selector);
+        ensure_object(match_resources, selector);
     }
-    for rules in ["resourceRules", "excludeResourceRules"] {
-        for rule in items(matching, rules) {
+    for list_name in ["resourceRules", "excludeResourceRules"] {
+        for rule in items_mut(match_resources, list_name) {
             set_default(rule, "scope", "*");
         }
     }

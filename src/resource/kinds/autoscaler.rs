@@ -1,19 +1,19 @@
-//! The registry rows of HorizontalPodAutoscalers. Objects are stored as `autoscaling/v2`, and are translated for clients
-//! that use `autoscaling/v1`.
+//! The registry rows of HorizontalPodAutoscalers. Objects are stored as `autoscaling/v2`, and are translated for
+//! clients that use `autoscaling/v1`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, count, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
 use crate::resource::validate::autoscaler;
 
-const fn status(version: &'static str) -> Subresource {
+const fn status_subresource(version: &'static str) -> Subresource {
     Subresource {
         version,
-        ..super::status("autoscaling", "HorizontalPodAutoscaler")
+        ..super::status_subresource("autoscaling", "HorizontalPodAutoscaler")
     }
 }
 
@@ -27,33 +27,33 @@ pub(super) const V2: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("v2")],
+    subresources: &[status_subresource("v2")],
     columns: &[
-        NAME,
-        text("Reference", "What it scales"),
-        text("Targets", "Current / target usage"),
-        text("MinPods", "Minimum number of replicas"),
-        text("MaxPods", "Maximum number of replicas"),
-        count("Replicas", "Current number of replicas"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Reference", "What it scales"),
+        text_column("Targets", "Current / target usage"),
+        text_column("MinPods", "Minimum number of replicas"),
+        text_column("MaxPods", "Maximum number of replicas"),
+        integer_column("Replicas", "Current number of replicas"),
+        AGE_COLUMN,
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        default,
+        has_generation: true,
+        set_defaults,
         validate: autoscaler::autoscaler,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 pub(super) const V1: Kind = Kind {
     version: "v1",
-    subresources: &[status("v1")],
+    subresources: &[status_subresource("v1")],
     rules: Rules {
-        default: |object| {
+        set_defaults: |object| {
             from_v1(object);
-            default(object);
+            set_defaults(object);
         },
         translate_stored: Some(to_v1),
         ..V2.rules
@@ -61,7 +61,7 @@ pub(super) const V1: Kind = Kind {
     ..V2
 };
 
-fn default(object: &mut Value) {
+fn set_defaults(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "minReplicas", 1);
     if !is_non_empty_list(&spec["metrics"]) {
@@ -69,15 +69,16 @@ fn default(object: &mut Value) {
     }
 }
 
-/// The CPU utilization metric, the only one that version 1 has.
+/// The CPU utilization metric. Version 1 has no other metric.
 fn cpu_metric(percent: &Value) -> Value {
     let target = json!({"type": "Utilization", "averageUtilization": percent});
     json!({"type": "Resource", "resource": {"name": "cpu", "target": target}})
 }
 
 const CPU_TARGET_FIELD: &str = "targetCPUUtilizationPercentage";
-/// The fields that exist only in version 2. As in Kubernetes, version 1 shows each field in the paired annotation.
-const ANNOTATED_FIELDS: [(&str, &str); 2] = [
+/// Pairs of a field that exists only in version 2, and the annotation in which version 1 shows that field. Kubernetes
+/// uses the same annotations.
+const FIELDS_AS_ANNOTATIONS: [(&str, &str); 2] = [
     ("metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
 ];
@@ -87,7 +88,7 @@ fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
     let percent = object["spec"][CPU_TARGET_FIELD].clone();
     remove(ensure_object(object, "spec"), CPU_TARGET_FIELD);
-    for (field, annotation) in ANNOTATED_FIELDS {
+    for (field, annotation) in FIELDS_AS_ANNOTATIONS {
         let text = object["metadata"]["annotations"][annotation].as_str();
         let value: Option<Value> = text.and_then(|text| serde_json::from_str(text).ok());
         if let Some(value) = value {
@@ -119,7 +120,7 @@ fn to_v1(object: &mut Value) {
         object["spec"][CPU_TARGET_FIELD] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
     object["spec"]["metrics"] = metrics.into();
-    for (field, annotation) in ANNOTATED_FIELDS {
+    for (field, annotation) in FIELDS_AS_ANNOTATIONS {
         let value = object["spec"][field].take();
         remove(&mut object["spec"], field);
         if is_non_empty_list(&value) || value.is_object() {
@@ -129,35 +130,39 @@ fn to_v1(object: &mut Value) {
     }
     if object["status"].is_object() {
         let status = &mut object["status"];
-        let current = status["currentMetrics"].take();
-        let used = current.as_array().into_iter().flatten().find_map(|metric| {
-            let resource = &metric["resource"];
-            let used = resource["current"]["averageUtilization"].as_i64()?;
-            (resource["name"] == "cpu").then_some(used)
-        });
+        let current_metrics = status["currentMetrics"].take();
+        let cpu_percent = current_metrics
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find_map(|metric| {
+                let resource = &metric["resource"];
+                let cpu_percent = resource["current"]["averageUtilization"].as_i64()?;
+                (resource["name"] == "cpu").then_some(cpu_percent)
+            });
         for field in ["currentMetrics", "conditions"] {
             remove(status, field);
         }
         set_default(status, "currentReplicas", 0);
-        if let Some(used) = used {
-            status["currentCPUUtilizationPercentage"] = used.into();
+        if let Some(cpu_percent) = cpu_percent {
+            status["currentCPUUtilizationPercentage"] = cpu_percent.into();
         }
     }
 }
 
 /// The maximum number of metrics that `kubectl get` shows.
-const METRICS_SHOWN: usize = 2;
+const METRICS_SHOWN_MAX: usize = 2;
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, target) = (&object["spec"], &object["spec"]["scaleTargetRef"]);
-    let part = |field: &str| target[field].as_str().unwrap_or_default();
-    let number = |value: &Value| json!(value.as_i64().unwrap_or_default().to_string());
+    let target_field = |field: &str| target[field].as_str().unwrap_or_default();
+    let number_as_text = |value: &Value| json!(value.as_i64().unwrap_or_default().to_string());
     vec![
         name(object),
-        json!(format!("{}/{}", part("kind"), part("name"))),
+        json!(format!("{}/{}", target_field("kind"), target_field("name"))),
         json!(targets(object)),
-        number(&spec["minReplicas"]),
-        number(&spec["maxReplicas"]),
+        number_as_text(&spec["minReplicas"]),
+        number_as_text(&spec["maxReplicas"]),
         json!(object["status"]["currentReplicas"].as_i64().unwrap_or(0)),
         age(object, now),
     ]
@@ -167,39 +172,43 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 fn targets(object: &Value) -> String {
     let metrics = object["spec"]["metrics"].as_array();
     let metrics = metrics.map(Vec::as_slice).unwrap_or_default();
-    let current = object["status"]["currentMetrics"].as_array();
-    let summary = metrics.iter().take(METRICS_SHOWN).map(|metric| {
-        let source = if metric["containerResource"].is_null() {
+    let current_metrics = object["status"]["currentMetrics"].as_array();
+    let summary = metrics.iter().take(METRICS_SHOWN_MAX).map(|metric| {
+        let source_field = if metric["containerResource"].is_null() {
             "resource"
         } else {
             "containerResource"
         };
-        let spec = &metric[source];
-        let mut reported = current.into_iter().flatten();
-        let reported = reported.find(|reported| {
-            reported[source]["name"] == spec["name"]
-                && reported[source]["container"] == spec["container"]
+        let spec = &metric[source_field];
+        let mut metric_statuses = current_metrics.into_iter().flatten();
+        let metric_status = metric_statuses.find(|metric_status| {
+            metric_status[source_field]["name"] == spec["name"]
+                && metric_status[source_field]["container"] == spec["container"]
         });
-        let actual = reported.map_or(&Value::Null, |reported| &reported[source]["current"]);
+        let current_value =
+            metric_status.map_or(
+                &Value::Null,
+                |metric_status| &metric_status[source_field]["current"],
+            );
         let name = spec["name"].as_str().unwrap_or("<unknown>");
         let percent = |value: &Value| value.as_i64().map(|percent| format!("{percent}%"));
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let (actual, target) = match percent(&spec["target"]["averageUtilization"]) {
-            Some(target) => (percent(&actual["averageUtilization"]), Some(target)),
+        let (current_value, target) = match percent(&spec["target"]["averageUtilization"]) {
+            Some(target) => (percent(&current_value["averageUtilization"]), Some(target)),
             None => (
-                text(&actual["averageValue"]),
+                text(&current_value["averageValue"]),
                 text(&spec["target"]["averageValue"]),
             ),
         };
         let unknown = || "<unknown>".to_owned();
-        let (actual, target) = (
-            actual.unwrap_or_else(unknown),
+        let (current_value, target) = (
+            current_value.unwrap_or_else(unknown),
             target.unwrap_or_else(unknown),
         );
-        format!("{name}: {actual}/{target}")
+        format!("{name}: {current_value}/{target}")
     });
     let summary = summary.collect::<Vec<_>>().join(", ");
-    match metrics.len().saturating_sub(METRICS_SHOWN) {
+    match metrics.len().saturating_sub(METRICS_SHOWN_MAX) {
         0 => summary,
         more => format!("{summary} + {more} more..."),
     }
@@ -212,9 +221,9 @@ mod tests {
     #[test]
     fn translation_to_and_from_version_1_loses_nothing() {
         let target = json!({"kind": "Deployment", "name": "web"});
-        let sent = json!({"metadata": {"name": "a"}, "apiVersion": "autoscaling/v1",
+        let v1_object = json!({"metadata": {"name": "a"}, "apiVersion": "autoscaling/v1",
             "spec": {"scaleTargetRef": target, "maxReplicas": 3, CPU_TARGET_FIELD: 60}});
-        let mut object = sent.clone();
+        let mut object = v1_object.clone();
         from_v1(&mut object);
         assert_eq!(object["spec"]["metrics"], json!([cpu_metric(&json!(60))]));
         let memory = json!({"type": "Resource", "resource": {"name": "memory", "target": {"type": "AverageValue", "averageValue": "1Gi"}}});
@@ -224,7 +233,7 @@ mod tests {
             {"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]});
         let stored = object.clone();
         to_v1(&mut object);
-        assert_eq!(object["spec"], sent["spec"]);
+        assert_eq!(object["spec"], v1_object["spec"]);
         assert_eq!(
             object["status"],
             json!({"desiredReplicas": 2, "currentReplicas": 0, "currentCPUUtilizationPercentage": 7})

@@ -3,14 +3,14 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, BASE_ROW, NAME, field, status, text};
+use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, selectable_field, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, duration, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{copy_field, ensure_object, set_default};
 use crate::resource::validate::{certificates, kept};
 
-/// Their API group.
+/// The API group of the kinds in this file.
 pub(crate) const GROUP: &str = "certificates.k8s.io";
 
 pub(super) const SIGNING_REQUEST: Kind = Kind {
@@ -22,38 +22,38 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     subresources: &[
         Subresource {
             name: "approval",
-            ..status(GROUP, "CertificateSigningRequest")
+            ..status_subresource(GROUP, "CertificateSigningRequest")
         },
-        status(GROUP, "CertificateSigningRequest"),
+        status_subresource(GROUP, "CertificateSigningRequest"),
     ],
     columns: &[
-        NAME,
-        AGE,
-        text("SignerName", "The signer that is asked to sign it"),
-        text("Requestor", "Who created it"),
-        text("RequestedDuration", "Requested validity of the certificate"),
-        text("Condition", "The outcome of the request"),
+        NAME_COLUMN,
+        AGE_COLUMN,
+        text_column("SignerName", "The signer that is asked to sign it"),
+        text_column("Requestor", "Who created it"),
+        text_column("RequestedDuration", "Requested validity of the certificate"),
+        text_column("Condition", "The outcome of the request"),
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let seconds = spec["expirationSeconds"].as_i64().map(duration);
+        let requested_duration = spec["expirationSeconds"].as_i64().map(duration);
         vec![
             name(object),
             age(object, now),
             text_or(&spec["signerName"], "<none>"),
             text_or(&spec["username"], "<none>"),
-            json!(seconds.unwrap_or_else(|| "<none>".to_owned())),
-            json!(state(&object["status"])),
+            json!(requested_duration.unwrap_or_else(|| "<none>".to_owned())),
+            json!(condition_summary(&object["status"])),
         ]
     },
-    fields: &[field("spec.signerName", &["/spec/signerName"])],
+    selectable_fields: &[selectable_field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
-        name: names::path_segment,
+        name_format: names::path_segment,
         // As in Kubernetes, the spec cannot be changed.
         restore_fields: |new, current| copy_field(new, current, "spec"),
         validate: certificates::signing_request,
         warn: certificates::missing_signer_warnings,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
@@ -64,21 +64,23 @@ pub(super) const TRUST_BUNDLE: Kind = Kind {
     plural: "clustertrustbundles",
     singular: "clustertrustbundle",
     columns: &[
-        NAME,
-        text("SignerName", "The signer that the bundle belongs to"),
+        NAME_COLUMN,
+        text_column("SignerName", "The signer that the bundle belongs to"),
     ],
     cells: |object, _| vec![name(object), text_or(&object["spec"]["signerName"], "")],
-    fields: &[field("spec.signerName", &["/spec/signerName"])],
+    selectable_fields: &[selectable_field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
-        name: names::path_segment,
+        name_format: names::path_segment,
         validate: certificates::trust_bundle,
         validate_update: |new, current, causes| {
-            kept::immutable(new, current, &["spec.signerName"], causes);
+            kept::check_immutable(new, current, &["spec.signerName"], causes);
         },
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
+
+const SECONDS_PER_DAY: i32 = 86_400;
 
 pub(super) const POD_REQUEST: Kind = Kind {
     group: GROUP,
@@ -86,14 +88,14 @@ pub(super) const POD_REQUEST: Kind = Kind {
     plural: "podcertificaterequests",
     singular: "podcertificaterequest",
     namespaced: true,
-    subresources: &[status(GROUP, "PodCertificateRequest")],
+    subresources: &[status_subresource(GROUP, "PodCertificateRequest")],
     columns: &[
-        NAME,
-        text("PodName", "The pod that gets the certificate"),
-        text("ServiceAccountName", "The pod's account"),
-        text("NodeName", "Where the pod runs"),
-        text("SignerName", "The signer that is asked to sign it"),
-        text("State", "The outcome of the request"),
+        NAME_COLUMN,
+        text_column("PodName", "The pod that gets the certificate"),
+        text_column("ServiceAccountName", "The pod's account"),
+        text_column("NodeName", "Where the pod runs"),
+        text_column("SignerName", "The signer that is asked to sign it"),
+        text_column("State", "The outcome of the request"),
     ],
     cells: |object, _| {
         let spec = &object["spec"];
@@ -104,7 +106,7 @@ pub(super) const POD_REQUEST: Kind = Kind {
         let is_final = |condition: &&Value| {
             ["Issued", "Denied", "Failed"]
                 .iter()
-                .any(|kind| condition["type"] == *kind)
+                .any(|final_type| condition["type"] == *final_type)
         };
         let state = conditions
             .find(is_final)
@@ -118,30 +120,30 @@ pub(super) const POD_REQUEST: Kind = Kind {
             state.unwrap_or_else(|| json!("Pending")),
         ]
     },
-    fields: &[
-        field("spec.signerName", &["/spec/signerName"]),
-        field("spec.podName", &["/spec/podName"]),
-        field("spec.nodeName", &["/spec/nodeName"]),
+    selectable_fields: &[
+        selectable_field("spec.signerName", &["/spec/signerName"]),
+        selectable_field("spec.podName", &["/spec/podName"]),
+        selectable_field("spec.nodeName", &["/spec/nodeName"]),
     ],
     rules: Rules {
-        default: |object| {
+        set_defaults: |object| {
             set_default(
                 ensure_object(object, "spec"),
                 "maxExpirationSeconds",
-                86_400,
+                SECONDS_PER_DAY,
             );
         },
         validate: certificates::pod_request,
         validate_update: |new, current, causes| {
-            kept::immutable(new, current, &["spec"], causes);
+            kept::check_immutable(new, current, &["spec"], causes);
         },
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
 
 /// Lists the request's conditions, followed by `Issued` if it has a certificate. Example: `Approved,Issued`.
-fn state(status: &Value) -> String {
+fn condition_summary(status: &Value) -> String {
     let conditions = status["conditions"].as_array().into_iter().flatten();
     let types: Vec<&str> = conditions
         .filter_map(|condition| condition["type"].as_str())

@@ -1,13 +1,13 @@
-//! The registry rows of ConfigMap, Secret and ServiceAccount: objects without spec and status.
+//! The registry rows of ConfigMap, Secret and ServiceAccount. These kinds have no spec and no status.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, count, field, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, selectable_field, text_column};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::items;
+use crate::resource::schema::json::items_mut;
 use crate::resource::validate::config;
 
 pub(super) const CONFIG_MAP: Kind = Kind {
@@ -21,16 +21,20 @@ pub(super) const CONFIG_MAP: Kind = Kind {
     namespaced: true,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, count("Data", "Number of entries"), AGE],
+    columns: &[
+        NAME_COLUMN,
+        integer_column("Data", "Number of entries"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
-        let entries = count_entries(&object["data"]) + count_entries(&object["binaryData"]);
-        vec![name(object), json!(entries), age(object, now)]
+        let entry_count = count_entries(&object["data"]) + count_entries(&object["binaryData"]);
+        vec![name(object), json!(entry_count), age(object, now)]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
         validate: config::config_map,
         validate_update: config::config_map_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -46,18 +50,18 @@ pub(super) const SECRET: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
-        text("Type", "Type of the data"),
-        count("Data", "Number of entries"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Type", "Type of the data"),
+        integer_column("Data", "Number of entries"),
+        AGE_COLUMN,
     ],
     cells: secret_cells,
-    fields: &[field("type", &["/type"])],
+    selectable_fields: &[selectable_field("type", &["/type"])],
     rules: Rules {
-        default: defaults::secret,
+        set_defaults: defaults::secret,
         validate: config::secret,
         validate_update: config::secret_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -78,23 +82,27 @@ pub(super) const SERVICE_ACCOUNT: Kind = Kind {
         kind: "TokenRequest",
         verbs: &["create"],
     }],
-    columns: &[NAME, count("Secrets", "Number of secrets it may use"), AGE],
+    columns: &[
+        NAME_COLUMN,
+        integer_column("Secrets", "Number of secrets it may use"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
-        let secrets = object["secrets"].as_array().map_or(0, Vec::len);
-        vec![name(object), json!(secrets), age(object, now)]
+        let secret_count = object["secrets"].as_array().map_or(0, Vec::len);
+        vec![name(object), json!(secret_count), age(object, now)]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        returns_deleted: true,
-        default: keep_only_secret_names,
-        ..Rules::NONE
+        returns_deleted_object: true,
+        set_defaults: keep_only_secret_names,
+        ..Rules::DEFAULT
     },
 };
 
 /// Removes all fields except `name` from a ServiceAccount's Secret references. The name is enough, because the Secrets
 /// are always in the ServiceAccount's namespace.
 fn keep_only_secret_names(account: &mut Value) {
-    for secret in items(account, "secrets") {
+    for secret in items_mut(account, "secrets") {
         if let Some(members) = secret.as_object_mut() {
             members.retain(|field, _| field == "name");
         }

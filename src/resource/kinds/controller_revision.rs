@@ -1,13 +1,14 @@
-//! The registry row of ControllerRevisions, the old templates of DaemonSets and StatefulSets.
+//! The registry row of ControllerRevisions. A ControllerRevision stores one version of the pod template of a DaemonSet
+//! or StatefulSet.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::number;
-use super::{AGE, NAME, VERBS, count, text};
+use super::workload::integer_or_zero;
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::validate::{Causes, non_negative};
+use crate::resource::validate::{Causes, check_non_negative};
 
 pub(super) const KIND: Kind = Kind {
     group: "apps",
@@ -21,17 +22,17 @@ pub(super) const KIND: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
-        text("Controller", "The object that owns this revision"),
-        count("Revision", "Its number; the highest is the newest"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Controller", "The object that owns this revision"),
+        integer_column("Revision", "Its number; the highest is the newest"),
+        AGE_COLUMN,
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        validate: |object, causes| non_negative(object, "", "revision", causes),
+        validate: |object, causes| check_non_negative(object, "", "revision", causes),
         validate_update: check_data_is_unchanged,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -48,15 +49,21 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         .find(|owner| owner["controller"] == true)
         .map(|owner| {
             let text = |field: &str| owner[field].as_str().unwrap_or_default().to_owned();
-            let group = text("apiVersion");
-            let group = group.split_once('/').map(|(group, _)| format!(".{group}"));
+            let api_version = text("apiVersion");
+            let group_suffix = api_version
+                .split_once('/')
+                .map(|(group, _)| format!(".{group}"));
             let kind = text("kind").to_lowercase();
-            format!("{kind}{}/{}", group.unwrap_or_default(), text("name"))
+            format!(
+                "{kind}{}/{}",
+                group_suffix.unwrap_or_default(),
+                text("name")
+            )
         });
     vec![
         name(object),
         json!(owner.unwrap_or_else(|| NONE.to_owned())),
-        json!(number(&object["revision"])),
+        json!(integer_or_zero(&object["revision"])),
         age(object, now),
     ]
 }

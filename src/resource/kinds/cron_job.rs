@@ -3,8 +3,10 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::{containers, selector};
-use super::{AGE, NAME, VERBS, count, status, text, wide};
+use super::workload::{join_container_field, selector_text};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column, wide_column,
+};
 use crate::resource::defaults::batch as defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, since, text_or};
@@ -20,27 +22,27 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("batch", "CronJob")],
+    subresources: &[status_subresource("batch", "CronJob")],
     columns: &[
-        NAME,
-        text("Schedule", "When it starts a Job, as a cron expression"),
-        text("Timezone", "Time zone of the schedule"),
-        text("Suspend", "Whether starting new Jobs is paused"),
-        count("Active", "Jobs that have not finished"),
-        text("Last Schedule", "Time since a Job was last due"),
-        AGE,
-        wide("Containers", "Names of the template's containers"),
-        wide("Images", "Images of the template's containers"),
-        wide("Selector", "Selector of its pods"),
+        NAME_COLUMN,
+        text_column("Schedule", "When it starts a Job, as a cron expression"),
+        text_column("Timezone", "Time zone of the schedule"),
+        text_column("Suspend", "Whether starting new Jobs is paused"),
+        integer_column("Active", "Jobs that have not finished"),
+        text_column("Last Schedule", "Time since a Job was last due"),
+        AGE_COLUMN,
+        wide_column("Containers", "Names of the template's containers"),
+        wide_column("Images", "Images of the template's containers"),
+        wide_column("Selector", "Selector of its pods"),
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        pod_spec: Some("/spec/jobTemplate/spec/template/spec"),
-        default: defaults::cron_job,
+        has_generation: true,
+        pod_spec_pointer: Some("/spec/jobTemplate/spec/template/spec"),
+        set_defaults: defaults::cron_job,
         validate: validate::cron_job,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -52,22 +54,22 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     } else {
         since(last_schedule, now)
     };
-    let suspended = match spec["suspend"].as_bool() {
+    let suspend_text = match spec["suspend"].as_bool() {
         None => "<unset>",
         Some(true) => "True",
         Some(false) => "False",
     };
-    let job = &spec["jobTemplate"];
+    let job_template = &spec["jobTemplate"];
     vec![
         name(object),
         text_or(&spec["schedule"], ""),
         text_or(&spec["timeZone"], NONE),
-        json!(suspended),
+        json!(suspend_text),
         json!(status["active"].as_array().map_or(0, Vec::len)),
         json!(last_schedule),
         age(object, now),
-        json!(containers(job, "name")),
-        json!(containers(job, "image")),
-        json!(selector(job)),
+        json!(join_container_field(job_template, "name")),
+        json!(join_container_field(job_template, "image")),
+        json!(selector_text(job_template)),
     ]
 }

@@ -1,7 +1,7 @@
-//! The registry row of CustomResourceDefinitions. The resources that they define are handled in `custom`.
+//! The registry row of CustomResourceDefinitions. The resources that they define are handled in the module `custom`.
 
-use super::{NAME, VERBS, status, text};
-use crate::resource::custom::definition_rules as rules;
+use super::{NAME_COLUMN, VERBS, status_subresource, text_column};
+use crate::resource::custom::definition_rules;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{name, text_or};
 
@@ -15,22 +15,28 @@ pub(super) const KIND: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     verbs: VERBS,
-    subresources: &[status("apiextensions.k8s.io", "CustomResourceDefinition")],
-    columns: &[NAME, text("Created At", "When it was created")],
+    subresources: &[status_subresource(
+        "apiextensions.k8s.io",
+        "CustomResourceDefinition",
+    )],
+    columns: &[
+        NAME_COLUMN,
+        text_column("Created At", "When it was created"),
+    ],
     cells: |object, _| {
         vec![
             name(object),
             text_or(&object["metadata"]["creationTimestamp"], ""),
         ]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        returns_deleted: true,
-        default: rules::default,
-        validate: rules::validate,
-        validate_update: rules::validate_update,
-        warn: rules::warn,
-        ..Rules::NONE
+        has_generation: true,
+        returns_deleted_object: true,
+        set_defaults: definition_rules::default,
+        validate: definition_rules::validate,
+        validate_update: definition_rules::validate_update,
+        warn: definition_rules::warn,
+        ..Rules::DEFAULT
     },
 };

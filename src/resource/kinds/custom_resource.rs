@@ -1,11 +1,13 @@
-//! Builds the row of a custom resource from its definition, so that it can be served like a built-in kind.
+//! Builds the [`Row`] of a custom resource from its CustomResourceDefinition, so that the resource can be served like a
+//! built-in kind.
 
 use super::row::{Row, Rules, Subresource};
 use crate::resource::custom::Resource;
 use crate::resource::request::names;
 
 const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
-/// Group, version and kind are left empty, which means that they are the same as in the parent resource.
+/// The `status` subresource. Its group, version and kind are empty, which means that they are those of the custom
+/// resource.
 const STATUS: Subresource = Subresource {
     name: "status",
     group: "",
@@ -54,13 +56,13 @@ impl Resource {
             subresources,
             columns: &[],
             cells: |_, _| Vec::new(),
-            fields: &[],
+            selectable_fields: &[],
             rules: Rules {
                 custom: Some(self),
-                name: names::dns_subdomain,
-                generation: true,
-                status_on_create: !version.has_status,
-                ..Rules::NONE
+                name_format: names::dns_subdomain,
+                has_generation: true,
+                allows_status_on_create: !version.has_status,
+                ..Rules::DEFAULT
             },
         }
     }

@@ -3,8 +3,10 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::{containers, number, selector};
-use super::{AGE, NAME, VERBS, count, status, text, wide};
+use super::workload::{integer_or_zero, join_container_field, selector_text};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column, wide_column,
+};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
@@ -20,32 +22,32 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("apps", "DaemonSet")],
+    subresources: &[status_subresource("apps", "DaemonSet")],
     columns: &[
-        NAME,
-        count("Desired", "Nodes that should run a pod"),
-        count("Current", "Nodes that have a pod"),
-        count("Ready", "Nodes whose pod is ready"),
-        count("Up-to-date", "Nodes whose pod has the newest template"),
-        count(
+        NAME_COLUMN,
+        integer_column("Desired", "Nodes that should run a pod"),
+        integer_column("Current", "Nodes that have a pod"),
+        integer_column("Ready", "Nodes whose pod is ready"),
+        integer_column("Up-to-date", "Nodes whose pod has the newest template"),
+        integer_column(
             "Available",
             "Nodes whose pod has been ready for long enough",
         ),
-        text("Node Selector", "Labels that a node must have"),
-        AGE,
-        wide("Containers", "Names of the template's containers"),
-        wide("Images", "Images of the template's containers"),
-        wide("Selector", "Selector of its pods"),
+        text_column("Node Selector", "Labels that a node must have"),
+        AGE_COLUMN,
+        wide_column("Containers", "Names of the template's containers"),
+        wide_column("Images", "Images of the template's containers"),
+        wide_column("Selector", "Selector of its pods"),
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        pod_spec: Some("/spec/template/spec"),
-        default: defaults::daemon_set,
+        has_generation: true,
+        pod_spec_pointer: Some("/spec/template/spec"),
+        set_defaults: defaults::daemon_set,
         validate: workload::daemon_set,
-        validate_update: workload::selector_is_immutable,
-        ..Rules::NONE
+        validate_update: workload::check_selector_unchanged,
+        ..Rules::DEFAULT
     },
 };
 
@@ -56,18 +58,18 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let labels: Vec<String> = labels
         .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
         .collect();
-    let labels = Some(labels.join(",")).filter(|text| !text.is_empty());
+    let node_selector = Some(labels.join(",")).filter(|text| !text.is_empty());
     vec![
         name(object),
-        json!(number(&status["desiredNumberScheduled"])),
-        json!(number(&status["currentNumberScheduled"])),
-        json!(number(&status["numberReady"])),
-        json!(number(&status["updatedNumberScheduled"])),
-        json!(number(&status["numberAvailable"])),
-        json!(labels.unwrap_or_else(|| NONE.to_owned())),
+        json!(integer_or_zero(&status["desiredNumberScheduled"])),
+        json!(integer_or_zero(&status["currentNumberScheduled"])),
+        json!(integer_or_zero(&status["numberReady"])),
+        json!(integer_or_zero(&status["updatedNumberScheduled"])),
+        json!(integer_or_zero(&status["numberAvailable"])),
+        json!(node_selector.unwrap_or_else(|| NONE.to_owned())),
         age(object, now),
-        json!(containers(object, "name")),
-        json!(containers(object, "image")),
-        json!(selector(object)),
+        json!(join_container_field(object, "name")),
+        json!(join_container_field(object, "image")),
+        json!(selector_text(object)),
     ]
 }

@@ -3,8 +3,11 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::{containers, number, selector};
-use super::{AGE, NAME, SCALE, VERBS, count, status, text, wide};
+use super::workload::{integer_or_zero, join_container_field, selector_text};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, SCALE, VERBS, integer_column, status_subresource, text_column,
+    wide_column,
+};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
@@ -20,41 +23,41 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[SCALE, status("apps", "Deployment")],
+    subresources: &[SCALE, status_subresource("apps", "Deployment")],
     columns: &[
-        NAME,
-        text("Ready", "Ready pods / wanted pods"),
-        count("Up-to-date", "Pods with the newest template"),
-        count("Available", "Pods that have been ready for long enough"),
-        AGE,
-        wide("Containers", "Names of the template's containers"),
-        wide("Images", "Images of the template's containers"),
-        wide("Selector", "Selector of its pods"),
+        NAME_COLUMN,
+        text_column("Ready", "Ready pods / wanted pods"),
+        integer_column("Up-to-date", "Pods with the newest template"),
+        integer_column("Available", "Pods that have been ready for long enough"),
+        AGE_COLUMN,
+        wide_column("Containers", "Names of the template's containers"),
+        wide_column("Images", "Images of the template's containers"),
+        wide_column("Selector", "Selector of its pods"),
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        pod_spec: Some("/spec/template/spec"),
-        default: defaults::deployment,
+        has_generation: true,
+        pod_spec_pointer: Some("/spec/template/spec"),
+        set_defaults: defaults::deployment,
         validate: workload::deployment,
-        validate_update: workload::selector_is_immutable,
-        ..Rules::NONE
+        validate_update: workload::check_selector_unchanged,
+        ..Rules::DEFAULT
     },
 };
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let status = &object["status"];
-    let ready = number(&status["readyReplicas"]);
-    let desired = number(&object["spec"]["replicas"]);
+    let ready = integer_or_zero(&status["readyReplicas"]);
+    let desired = integer_or_zero(&object["spec"]["replicas"]);
     vec![
         name(object),
         json!(format!("{ready}/{desired}")),
-        json!(number(&status["updatedReplicas"])),
-        json!(number(&status["availableReplicas"])),
+        json!(integer_or_zero(&status["updatedReplicas"])),
+        json!(integer_or_zero(&status["availableReplicas"])),
         age(object, now),
-        json!(containers(object, "name")),
-        json!(containers(object, "image")),
-        json!(selector(object)),
+        json!(join_container_field(object, "name")),
+        json!(join_container_field(object, "image")),
+        json!(selector_text(object)),
     ]
 }

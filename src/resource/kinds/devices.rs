@@ -3,22 +3,22 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, BASE_ROW, NAME, status, text};
+use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{items, set_default};
+use crate::resource::schema::json::{items_mut, set_default};
 use crate::resource::validate::kept;
 
 const GROUP: &str = "resource.k8s.io";
 
-/// The fields that these rows share.
+/// The base of all rows in this file.
 const DEVICE_ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
-        returns_deleted: true,
+        returns_deleted_object: true,
         no_effect_reason: Some("Kagero only keeps it: no devices are given to pods yet"),
-        validate: kept::required,
-        ..Rules::NONE
+        validate: kept::check_required,
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
@@ -28,7 +28,7 @@ pub(super) const CLASS: Kind = Kind {
     plural: "deviceclasses",
     singular: "deviceclass",
     rules: Rules {
-        generation: true,
+        has_generation: true,
         ..DEVICE_ROW.rules
     },
     ..DEVICE_ROW
@@ -38,9 +38,9 @@ pub(super) const TAINT_RULE: Kind = Kind {
     kind: "DeviceTaintRule",
     plural: "devicetaintrules",
     singular: "devicetaintrule",
-    subresources: &[status(GROUP, "DeviceTaintRule")],
+    subresources: &[status_subresource(GROUP, "DeviceTaintRule")],
     rules: Rules {
-        generation: true,
+        has_generation: true,
         ..DEVICE_ROW.rules
     },
     ..DEVICE_ROW
@@ -51,18 +51,18 @@ pub(super) const CLAIM: Kind = Kind {
     plural: "resourceclaims",
     singular: "resourceclaim",
     namespaced: true,
-    subresources: &[status(GROUP, "ResourceClaim")],
+    subresources: &[status_subresource(GROUP, "ResourceClaim")],
     columns: &[
-        NAME,
-        text("State", "Whether it has devices, and whether pods use them"),
-        AGE,
+        NAME_COLUMN,
+        text_column("State", "Whether it has devices, and whether pods use them"),
+        AGE_COLUMN,
     ],
-    cells: |object, now| vec![name(object), json!(state(object)), age(object, now)],
+    cells: |object, now| vec![name(object), json!(claim_state(object)), age(object, now)],
     rules: Rules {
-        default: |object| default_requests(object.pointer_mut("/spec/devices")),
+        set_defaults: |object| set_defaults_of_requests(object.pointer_mut("/spec/devices")),
         validate: kept::claim,
         validate_update: |new, current, causes| {
-            kept::immutable(new, current, &["spec"], causes);
+            kept::check_immutable(new, current, &["spec"], causes);
         },
         ..DEVICE_ROW.rules
     },
@@ -75,7 +75,7 @@ pub(super) const CLAIM_TEMPLATE: Kind = Kind {
     singular: "resourceclaimtemplate",
     namespaced: true,
     rules: Rules {
-        default: |object| default_requests(object.pointer_mut("/spec/spec/devices")),
+        set_defaults: |object| set_defaults_of_requests(object.pointer_mut("/spec/spec/devices")),
         validate: kept::claim_template,
         ..CLAIM.rules
     },
@@ -87,11 +87,11 @@ pub(super) const SLICE: Kind = Kind {
     plural: "resourceslices",
     singular: "resourceslice",
     columns: &[
-        NAME,
-        text("Node", "The node that has the devices"),
-        text("Driver", "The driver that offers the devices"),
-        text("Pool", "The pool that the devices belong to"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Node", "The node that has the devices"),
+        text_column("Driver", "The driver that offers the devices"),
+        text_column("Pool", "The pool that the devices belong to"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -104,11 +104,11 @@ pub(super) const SLICE: Kind = Kind {
         ]
     },
     rules: Rules {
-        generation: true,
+        has_generation: true,
         validate: kept::slice,
         validate_update: |new, current, causes| {
             let fields = ["spec.driver", "spec.pool.name", "spec.nodeName"];
-            kept::immutable(new, current, &fields, causes);
+            kept::check_immutable(new, current, &fields, causes);
         },
         ..DEVICE_ROW.rules
     },
@@ -116,8 +116,8 @@ pub(super) const SLICE: Kind = Kind {
 };
 
 /// Sets the defaults of device requests. A request without a count is for one device.
-fn default_requests(devices: Option<&mut Value>) {
-    fn default_request(request: &mut Value) {
+fn set_defaults_of_requests(devices: Option<&mut Value>) {
+    fn set_request_defaults(request: &mut Value) {
         set_default(request, "allocationMode", "ExactCount");
         if request["allocationMode"] == "ExactCount" {
             set_default(request, "count", 1);
@@ -125,16 +125,16 @@ fn default_requests(devices: Option<&mut Value>) {
     }
     for request in devices
         .into_iter()
-        .flat_map(|devices| items(devices, "requests"))
+        .flat_map(|devices| items_mut(devices, "requests"))
     {
-        if let Some(exactly) = request.get_mut("exactly").filter(|value| value.is_object()) {
-            default_request(exactly);
+        if let Some(exact_request) = request.get_mut("exactly").filter(|value| value.is_object()) {
+            set_request_defaults(exact_request);
         }
-        items(request, "firstAvailable").for_each(default_request);
+        items_mut(request, "firstAvailable").for_each(set_request_defaults);
     }
 }
 
-fn state(claim: &Value) -> String {
+fn claim_state(claim: &Value) -> String {
     let (status, mut words) = (&claim["status"], Vec::new());
     if !claim["metadata"]["deletionTimestamp"].is_null() {
         words.push("deleted");
@@ -145,7 +145,7 @@ fn state(claim: &Value) -> String {
     });
     if status["reservedFor"]
         .as_array()
-        .is_some_and(|users| !users.is_empty())
+        .is_some_and(|consumers| !consumers.is_empty())
     {
         words.push("reserved");
     }

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::number;
-use super::{AGE, NAME, VERBS, count, status, text};
+use super::workload::integer_or_zero;
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::validate::workload;
@@ -19,34 +19,34 @@ pub(super) const KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("policy", "PodDisruptionBudget")],
+    subresources: &[status_subresource("policy", "PodDisruptionBudget")],
     columns: &[
-        NAME,
-        text("Min Available", "Pods that must stay healthy"),
-        text("Max Unavailable", "Pods that may be missing"),
-        count("Allowed Disruptions", "Pods that may be evicted now"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Min Available", "Pods that must stay healthy"),
+        text_column("Max Unavailable", "Pods that may be missing"),
+        integer_column("Allowed Disruptions", "Pods that may be evicted now"),
+        AGE_COLUMN,
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
+        has_generation: true,
         validate: workload::disruption_budget,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
-    let amount = |field: &str| match &object["spec"][field] {
+    let count_or_percent_cell = |field: &str| match &object["spec"][field] {
         Value::Null => json!("N/A"),
         Value::String(text) => json!(text),
         number => json!(number.to_string()),
     };
     vec![
         name(object),
-        amount("minAvailable"),
-        amount("maxUnavailable"),
-        json!(number(&object["status"]["disruptionsAllowed"])),
+        count_or_percent_cell("minAvailable"),
+        count_or_percent_cell("maxUnavailable"),
+        json!(integer_or_zero(&object["status"]["disruptionsAllowed"])),
         age(object, now),
     ]
 }

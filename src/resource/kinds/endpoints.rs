@@ -6,14 +6,14 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::validate::endpoints;
 
 /// The maximum number of addresses or ports in a table cell.
-const SHOWN_MAX: usize = 3;
+const ITEMS_SHOWN_MAX: usize = 3;
 
 pub(super) const ENDPOINTS: Kind = Kind {
     group: "",
@@ -26,16 +26,20 @@ pub(super) const ENDPOINTS: Kind = Kind {
     namespaced: true,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, text("Endpoints", "Addresses that are ready"), AGE],
+    columns: &[
+        NAME_COLUMN,
+        text_column("Endpoints", "Addresses that are ready"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
-        let ready = summary(&ready_addresses(object), NONE);
-        vec![name(object), json!(ready), age(object, now)]
+        let addresses = abbreviated_list(&ready_addresses(object), NONE);
+        vec![name(object), json!(addresses), age(object, now)]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        default: defaults::service::endpoints,
+        set_defaults: defaults::service::endpoints,
         validate: endpoints::endpoints,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -51,24 +55,24 @@ pub(super) const ENDPOINT_SLICE: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
-        text("AddressType", "Kind of its addresses"),
-        text("Ports", "Ports of each address"),
-        text("Endpoints", "Its addresses, ready or not"),
-        AGE,
+        NAME_COLUMN,
+        text_column("AddressType", "Kind of its addresses"),
+        text_column("Ports", "Ports of each address"),
+        text_column("Endpoints", "Its addresses, ready or not"),
+        AGE_COLUMN,
     ],
     cells: slice_cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        default: defaults::service::endpoint_slice,
+        has_generation: true,
+        set_defaults: defaults::service::endpoint_slice,
         validate: endpoints::slice,
         validate_update: endpoints::slice_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
-/// `address:port` for each ready address and port; only the address if there are no ports.
+/// Lists `address:port` for each ready address and each port. If there are no ports, lists only the addresses.
 fn ready_addresses(object: &Value) -> Vec<String> {
     let mut entries = Vec::new();
     for subset in object["subsets"].as_array().into_iter().flatten() {
@@ -95,12 +99,12 @@ fn ready_addresses(object: &Value) -> Vec<String> {
 fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     const UNSET: &str = "<unset>";
     let items = |field: &str| object[field].as_array().cloned().unwrap_or_default();
-    let port = |port: &Value| match (&port["port"], port["name"].as_str()) {
+    let port_text = |port: &Value| match (&port["port"], port["name"].as_str()) {
         (Value::Number(number), _) => number.to_string(),
         (_, Some(name)) => name.to_owned(),
         _ => "*".to_owned(),
     };
-    let ports: Vec<String> = items("ports").iter().map(port).collect();
+    let ports: Vec<String> = items("ports").iter().map(port_text).collect();
     let mut addresses = Vec::new();
     for endpoint in items("endpoints") {
         let texts = endpoint["addresses"].as_array().into_iter().flatten();
@@ -109,19 +113,19 @@ fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
         text_or(&object["addressType"], ""),
-        json!(summary(&ports, UNSET)),
-        json!(summary(&addresses, UNSET)),
+        json!(abbreviated_list(&ports, UNSET)),
+        json!(abbreviated_list(&addresses, UNSET)),
         age(object, now),
     ]
 }
 
 /// Joins the first few items and counts the others: `a,b,c + 2 more...`. Returns `placeholder` if there are no items.
-fn summary(items: &[String], placeholder: &str) -> String {
+fn abbreviated_list(items: &[String], placeholder: &str) -> String {
     if items.is_empty() {
         return placeholder.to_owned();
     }
-    let shown = items[..items.len().min(SHOWN_MAX)].join(",");
-    match items.len().saturating_sub(SHOWN_MAX) {
+    let shown = items[..items.len().min(ITEMS_SHOWN_MAX)].join(",");
+    match items.len().saturating_sub(ITEMS_SHOWN_MAX) {
         0 => shown,
         more => format!("{shown} + {more} more..."),
     }

@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{NAME, VERBS, field, text, wide};
+use super::{NAME_COLUMN, VERBS, selectable_field, text_column, wide_column};
 use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{name, since, text_or};
 use crate::resource::request::names;
@@ -22,42 +22,45 @@ pub(super) const KIND: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        text("Last Seen", "Time since it last happened"),
-        text("Type", "Normal or Warning"),
-        text("Reason", "Reason for the event"),
-        text("Object", "Object that the event is about"),
-        wide("Subobject", "Which part of the object"),
-        wide("Source", "Component that reported the event"),
-        text("Message", "Human-readable description"),
-        wide("First Seen", "Time since it first happened"),
-        wide("Count", "How often it happened"),
-        Column { wide: true, ..NAME },
+        text_column("Last Seen", "Time since it last happened"),
+        text_column("Type", "Normal or Warning"),
+        text_column("Reason", "Reason for the event"),
+        text_column("Object", "Object that the event is about"),
+        wide_column("Subobject", "Which part of the object"),
+        wide_column("Source", "Component that reported the event"),
+        text_column("Message", "Human-readable description"),
+        wide_column("First Seen", "Time since it first happened"),
+        wide_column("Count", "How often it happened"),
+        Column {
+            wide: true,
+            ..NAME_COLUMN
+        },
     ],
     cells,
-    fields: &[
-        field("involvedObject.kind", &["/involvedObject/kind"]),
-        field("involvedObject.namespace", &["/involvedObject/namespace"]),
-        field("involvedObject.name", &["/involvedObject/name"]),
-        field("involvedObject.uid", &["/involvedObject/uid"]),
-        field("involvedObject.apiVersion", &["/involvedObject/apiVersion"]),
-        field(
+    selectable_fields: &[
+        selectable_field("involvedObject.kind", &["/involvedObject/kind"]),
+        selectable_field("involvedObject.namespace", &["/involvedObject/namespace"]),
+        selectable_field("involvedObject.name", &["/involvedObject/name"]),
+        selectable_field("involvedObject.uid", &["/involvedObject/uid"]),
+        selectable_field("involvedObject.apiVersion", &["/involvedObject/apiVersion"]),
+        selectable_field(
             "involvedObject.resourceVersion",
             &["/involvedObject/resourceVersion"],
         ),
-        field("involvedObject.fieldPath", &["/involvedObject/fieldPath"]),
-        field("reason", &["/reason"]),
-        field("reportingComponent", &["/reportingComponent"]),
-        field("source", &["/source/component", "/reportingComponent"]),
-        field("type", &["/type"]),
+        selectable_field("involvedObject.fieldPath", &["/involvedObject/fieldPath"]),
+        selectable_field("reason", &["/reason"]),
+        selectable_field("reportingComponent", &["/reportingComponent"]),
+        selectable_field("source", &["/source/component", "/reportingComponent"]),
+        selectable_field("type", &["/type"]),
     ],
     rules: Rules {
-        name: names::path_segment,
+        name_format: names::path_segment,
         validate: event::check,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
-/// The fields of `events.k8s.io`, and what they are called in the core group.
+/// Pairs of a field's name in `events.k8s.io` and its name in the core group.
 const RENAMED_FIELDS: [(&str, &str); 7] = [
     ("deprecatedCount", "count"),
     ("deprecatedFirstTimestamp", "firstTimestamp"),
@@ -68,35 +71,36 @@ const RENAMED_FIELDS: [(&str, &str); 7] = [
     ("reportingController", "reportingComponent"),
 ];
 
+/// The same Events, served in the group `events.k8s.io`.
 pub(super) const V1: Kind = Kind {
     group: "events.k8s.io",
-    fields: &[
-        field("regarding.kind", &["/involvedObject/kind"]),
-        field("regarding.namespace", &["/involvedObject/namespace"]),
-        field("regarding.name", &["/involvedObject/name"]),
-        field("regarding.uid", &["/involvedObject/uid"]),
-        field("regarding.apiVersion", &["/involvedObject/apiVersion"]),
-        field(
+    selectable_fields: &[
+        selectable_field("regarding.kind", &["/involvedObject/kind"]),
+        selectable_field("regarding.namespace", &["/involvedObject/namespace"]),
+        selectable_field("regarding.name", &["/involvedObject/name"]),
+        selectable_field("regarding.uid", &["/involvedObject/uid"]),
+        selectable_field("regarding.apiVersion", &["/involvedObject/apiVersion"]),
+        selectable_field(
             "regarding.resourceVersion",
             &["/involvedObject/resourceVersion"],
         ),
-        field("regarding.fieldPath", &["/involvedObject/fieldPath"]),
-        field("reason", &["/reason"]),
-        field("reportingController", &["/reportingComponent"]),
-        field("type", &["/type"]),
+        selectable_field("regarding.fieldPath", &["/involvedObject/fieldPath"]),
+        selectable_field("reason", &["/reason"]),
+        selectable_field("reportingController", &["/reportingComponent"]),
+        selectable_field("type", &["/type"]),
     ],
     rules: Rules {
         stored_as: Some("events"),
-        default: |object| {
+        set_defaults: |object| {
             object["apiVersion"] = "v1".into();
-            for (name, core) in RENAMED_FIELDS {
-                rename(object, name, core);
+            for (events_name, core_name) in RENAMED_FIELDS {
+                rename_field(object, events_name, core_name);
             }
         },
         translate_stored: Some(|object| {
             object["apiVersion"] = "events.k8s.io/v1".into();
-            for (name, core) in RENAMED_FIELDS {
-                rename(object, core, name);
+            for (events_name, core_name) in RENAMED_FIELDS {
+                rename_field(object, core_name, events_name);
             }
         }),
         validate_update: event::check_update,
@@ -105,7 +109,7 @@ pub(super) const V1: Kind = Kind {
     ..KIND
 };
 
-fn rename(object: &mut Value, from: &str, to: &str) {
+fn rename_field(object: &mut Value, from: &str, to: &str) {
     if let Some(members) = object.as_object_mut()
         && let Some(value) = members.remove(from)
     {
@@ -118,9 +122,12 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         Value::Null => since(&object["eventTime"], now),
         time => since(time, now),
     };
-    let involved = &object["involvedObject"];
-    let kind = involved["kind"].as_str().unwrap_or_default().to_lowercase();
-    let target = match involved["name"].as_str() {
+    let involved_object = &object["involvedObject"];
+    let kind = involved_object["kind"]
+        .as_str()
+        .unwrap_or_default()
+        .to_lowercase();
+    let object_cell = match involved_object["name"].as_str() {
         Some(name) if !name.is_empty() => format!("{kind}/{name}"),
         _ => kind,
     };
@@ -135,9 +142,9 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         json!(last_seen),
         text_or(&object["type"], ""),
         text_or(&object["reason"], ""),
-        json!(target),
-        text_or(&involved["fieldPath"], ""),
-        json!(source(object)),
+        json!(object_cell),
+        text_or(&involved_object["fieldPath"], ""),
+        json!(source_cell(object)),
         json!(object["message"].as_str().unwrap_or_default().trim()),
         json!(age_of("firstTimestamp")),
         json!(count.unwrap_or(1).to_string()),
@@ -145,7 +152,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-fn source(object: &Value) -> String {
+fn source_cell(object: &Value) -> String {
     let first_non_empty = |a: &Value, b: &Value| {
         let text = a.as_str().filter(|text| !text.is_empty());
         text.or(b.as_str()).unwrap_or_default().to_owned()

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, BASE_ROW, NAME, status, text};
+use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::request::names;
@@ -18,19 +18,19 @@ pub(super) const KIND: Kind = Kind {
     plural: "apiservices",
     singular: "apiservice",
     categories: &["api-extensions"],
-    subresources: &[status(GROUP, "APIService")],
+    subresources: &[status_subresource(GROUP, "APIService")],
     columns: &[
-        NAME,
-        text("Service", "The Service that serves this API"),
-        text("Available", "Whether requests reach it"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Service", "The Service that serves this API"),
+        text_column("Available", "Whether requests reach it"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let service = &object["spec"]["service"];
-        let part = |field: &str| service[field].as_str().unwrap_or_default();
+        let service_field = |field: &str| service[field].as_str().unwrap_or_default();
         let server = match service {
             Value::Null => "Local".to_owned(),
-            _ => format!("{}/{}", part("namespace"), part("name")),
+            _ => format!("{}/{}", service_field("namespace"), service_field("name")),
         };
         vec![
             name(object),
@@ -40,19 +40,20 @@ pub(super) const KIND: Kind = Kind {
         ]
     },
     rules: Rules {
-        name: names::path_segment,
-        default: |object| {
+        name_format: names::path_segment,
+        set_defaults: |object| {
             if let Some(service) = object.pointer_mut("/spec/service") {
                 set_default(service, "port", 443);
             }
         },
         validate: extension::api_service,
         warn: extension::warnings,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
 
+/// The cell of the column `Available`, for example `True` or `False (MissingEndpoints)`.
 fn availability(object: &Value) -> String {
     let conditions = object["status"]["conditions"].as_array();
     let condition = conditions

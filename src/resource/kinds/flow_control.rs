@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, BASE_ROW, NAME, count, status, text};
+use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, integer_column, status_subresource, text_column};
 use crate::resource::flow::{EXEMPT, GROUP};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
@@ -11,9 +11,9 @@ use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::validate::flow_control;
 
-const RULES: Rules<'static> = Rules {
-    generation: true,
-    ..Rules::NONE
+const BASE_RULES: Rules<'static> = Rules {
+    has_generation: true,
+    ..Rules::DEFAULT
 };
 
 pub(super) const FLOW_SCHEMA: Kind = Kind {
@@ -21,39 +21,41 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
     kind: "FlowSchema",
     plural: "flowschemas",
     singular: "flowschema",
-    subresources: &[status(GROUP, "FlowSchema")],
+    subresources: &[status_subresource(GROUP, "FlowSchema")],
     columns: &[
-        NAME,
-        text("PriorityLevel", "The level of its requests"),
-        count(
+        NAME_COLUMN,
+        text_column("PriorityLevel", "The level of its requests"),
+        integer_column(
             "MatchingPrecedence",
             "If several schemas match a request, the lowest value wins",
         ),
-        text("DistinguisherMethod", "How requests are grouped into flows"),
-        AGE,
-        text("MissingPL", "Whether its priority level is missing"),
+        text_column("DistinguisherMethod", "How requests are grouped into flows"),
+        AGE_COLUMN,
+        text_column("MissingPL", "Whether its priority level is missing"),
     ],
     cells: |object, now| {
         let spec = &object["spec"];
         let conditions = object["status"]["conditions"].as_array();
         let mut conditions = conditions.into_iter().flatten();
-        let dangling = conditions.find(|condition| condition["type"] == "Dangling");
+        let dangling_condition = conditions.find(|condition| condition["type"] == "Dangling");
         vec![
             name(object),
             text_or(&spec["priorityLevelConfiguration"]["name"], ""),
             json!(spec["matchingPrecedence"].as_i64().unwrap_or(0)),
             text_or(&spec["distinguisherMethod"]["type"], "<none>"),
             age(object, now),
-            dangling.map_or_else(
+            dangling_condition.map_or_else(
                 || "?".into(),
                 |condition| text_or(&condition["status"], "?"),
             ),
         ]
     },
     rules: Rules {
-        default: |object| set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000),
+        set_defaults: |object| {
+            set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000)
+        },
         validate: flow_control::flow_schema,
-        ..RULES
+        ..BASE_RULES
     },
     ..BASE_ROW
 };
@@ -63,15 +65,15 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
     kind: "PriorityLevelConfiguration",
     plural: "prioritylevelconfigurations",
     singular: "prioritylevelconfiguration",
-    subresources: &[status(GROUP, "PriorityLevelConfiguration")],
+    subresources: &[status_subresource(GROUP, "PriorityLevelConfiguration")],
     columns: &[
-        NAME,
-        text("Type", "Whether its requests are limited"),
-        text("NominalConcurrencyShares", "Its share of the server"),
-        text("Queues", "How many queues it has"),
-        text("HandSize", "Number of queues that one flow may use"),
-        text("QueueLengthLimit", "Requests that a queue holds"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Type", "Whether its requests are limited"),
+        text_column("NominalConcurrencyShares", "Its share of the server"),
+        text_column("Queues", "How many queues it has"),
+        text_column("HandSize", "Number of queues that one flow may use"),
+        text_column("QueueLengthLimit", "Requests that a queue holds"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -92,14 +94,14 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
         ]
     },
     rules: Rules {
-        default: default_level,
+        set_defaults: set_level_defaults,
         validate: flow_control::priority_level,
-        ..RULES
+        ..BASE_RULES
     },
     ..BASE_ROW
 };
 
-fn default_level(object: &mut Value) {
+fn set_level_defaults(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     if spec["type"] == "Exempt" {
         let exempt = ensure_object(spec, "exempt");
@@ -124,27 +126,27 @@ fn default_level(object: &mut Value) {
 /// shares as in Kubernetes, so that third-party FlowSchemas can refer to them. Kubernetes' levels for nodes are
 /// omitted, because Kagero's nodes and controllers do not use the HTTP API.
 pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
-    let limited = |shares: u32, lendable: u32, response: &str| {
-        let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": {"type": response}});
+    let limited_level = |shares: u32, lendable_percent: u32, response: &str| {
+        let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable_percent, "limitResponse": {"type": response}});
         json!({"type": "Limited", "limited": limited})
     };
     let levels = [
         (EXEMPT, json!({"type": "Exempt"})),
-        ("leader-election", limited(10, 0, "Queue")),
-        ("workload-high", limited(40, 50, "Queue")),
-        ("workload-low", limited(100, 90, "Queue")),
-        ("global-default", limited(20, 50, "Queue")),
-        ("catch-all", limited(5, 0, "Reject")),
+        ("leader-election", limited_level(10, 0, "Queue")),
+        ("workload-high", limited_level(40, 50, "Queue")),
+        ("workload-low", limited_level(100, 90, "Queue")),
+        ("global-default", limited_level(20, 50, "Queue")),
+        ("catch-all", limited_level(5, 0, "Reject")),
     ];
     let system_groups = ["system:serviceaccounts:kube-system"];
-    let mut leader_election = match_all_schema(&system_groups, 200, "leader-election");
-    let rule = &mut leader_election["rules"][0];
+    let mut leader_election_schema = match_all_schema(&system_groups, 200, "leader-election");
+    let rule = &mut leader_election_schema["rules"][0];
     rule["nonResourceRules"] = json!([]);
     rule["resourceRules"] = json!([{"verbs": ["get", "create", "update"], "apiGroups": ["coordination.k8s.io"],
         "resources": ["leases"], "namespaces": ["*"]}]);
     let schemas = [
         (EXEMPT, match_all_schema(&[MASTERS, ADMINS], 1, EXEMPT)),
-        ("workload-leader-election", leader_election),
+        ("workload-leader-election", leader_election_schema),
         (
             "kube-system-service-accounts",
             match_all_schema(&system_groups, 900, "workload-high"),
@@ -162,7 +164,7 @@ pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
             match_all_schema(&[UNAUTHENTICATED, AUTHENTICATED], 10_000, "catch-all"),
         ),
     ];
-    let objects = |(row, specs): (Kind, [(&'static str, Value); 6])| {
+    let to_objects = |(row, specs): (Kind, [(&'static str, Value); 6])| {
         specs.map(|(name, spec)| {
             let object = json!({"apiVersion": row.api_version(), "kind": row.kind, "metadata": {"name": name}, "spec": spec});
             (row.plural, object)
@@ -170,7 +172,7 @@ pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
     };
     [(PRIORITY_LEVEL, levels), (FLOW_SCHEMA, schemas)]
         .into_iter()
-        .flat_map(objects)
+        .flat_map(to_objects)
 }
 
 /// The spec of a FlowSchema that matches all requests of these groups, with one flow per user.

@@ -1,12 +1,12 @@
-//! The registry rows of Ingresses, which route external requests to Services, and of IngressClasses, which name the
-//! controller that serves them.
+//! The registry rows of Ingresses, which route external requests to Services, and of IngressClasses. An IngressClass
+//! names the controller that serves the Ingresses of that class.
 
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, status, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::schema::json::{ensure_object, is_non_empty_list, non_empty_str, set_default};
@@ -25,14 +25,14 @@ pub(super) const INGRESS: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("networking.k8s.io", "Ingress")],
+    subresources: &[status_subresource("networking.k8s.io", "Ingress")],
     columns: &[
-        NAME,
-        text("Class", "The IngressClass that names its controller"),
-        text("Hosts", "Host names in its rules"),
-        text("Address", "Where it is served"),
-        text("Ports", "Port 80, and also 443 if it has certificates"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Class", "The IngressClass that names its controller"),
+        text_column("Hosts", "Host names in its rules"),
+        text_column("Address", "Where it is served"),
+        text_column("Ports", "Port 80, and also 443 if it has certificates"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -44,18 +44,20 @@ pub(super) const INGRESS: Kind = Kind {
         vec![
             name(object),
             text_or(&spec["ingressClassName"], NONE),
-            json!(hosts(&spec["rules"])),
-            json!(addresses(&object["status"]["loadBalancer"]["ingress"])),
+            json!(hosts_cell(&spec["rules"])),
+            json!(load_balancer_addresses(
+                &object["status"]["loadBalancer"]["ingress"]
+            )),
             json!(ports),
             age(object, now),
         ]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
+        has_generation: true,
         validate: ingress::ingress,
         warn: ingress::warnings,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -71,16 +73,16 @@ pub(super) const INGRESS_CLASS: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
-        text("Controller", "Who serves its Ingresses"),
-        text("Parameters", "An object with the controller's settings"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Controller", "Who serves its Ingresses"),
+        text_column("Parameters", "An object with the controller's settings"),
+        AGE_COLUMN,
     ],
     cells: class_cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        default: |object| {
+        has_generation: true,
+        set_defaults: |object| {
             if object["spec"]["parameters"].is_object() {
                 set_default(
                     ensure_object(&mut object["spec"], "parameters"),
@@ -91,7 +93,7 @@ pub(super) const INGRESS_CLASS: Kind = Kind {
         },
         validate: ingress::class,
         validate_update: ingress::class_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -112,27 +114,28 @@ fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-fn hosts(rules: &Value) -> String {
+/// Lists the first few hosts of the rules, and counts the other rules. Returns `*` if no rule has a host.
+fn hosts_cell(rules: &Value) -> String {
     let rules = rules.as_array().map_or(&[][..], Vec::as_slice);
     let mut hosts = rules.iter().filter_map(|rule| non_empty_str(&rule["host"]));
-    let shown: Vec<&str> = hosts.by_ref().take(HOSTS_SHOWN_MAX).collect();
+    let shown_hosts: Vec<&str> = hosts.by_ref().take(HOSTS_SHOWN_MAX).collect();
     match rules.len().saturating_sub(HOSTS_SHOWN_MAX) {
-        _ if shown.is_empty() => "*".to_owned(),
-        more if shown.len() == HOSTS_SHOWN_MAX && more > 0 => {
-            format!("{} + {more} more...", shown.join(","))
+        _ if shown_hosts.is_empty() => "*".to_owned(),
+        more if shown_hosts.len() == HOSTS_SHOWN_MAX && more > 0 => {
+            format!("{} + {more} more...", shown_hosts.join(","))
         }
-        _ => shown.join(","),
+        _ => shown_hosts.join(","),
     }
 }
 
-fn addresses(entries: &Value) -> String {
+fn load_balancer_addresses(entries: &Value) -> String {
     let entries = entries.as_array().into_iter().flatten();
     let address = |entry: &Value| {
         let address = non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"]));
         address.map(str::to_owned)
     };
-    let sorted: BTreeSet<String> = entries.filter_map(address).collect();
-    sorted.into_iter().collect::<Vec<_>>().join(",")
+    let sorted_addresses: BTreeSet<String> = entries.filter_map(address).collect();
+    sorted_addresses.into_iter().collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -147,10 +150,10 @@ mod tests {
             Value::from(cells[1..5].to_vec())
         };
         let host = |host: &str| json!({ "host": host });
-        let bare = cells(json!({"rules": [{}]}), Value::Null);
-        assert_eq!(bare, json!(["<none>", "*", "", "80"]));
+        let minimal_cells = cells(json!({"rules": [{}]}), Value::Null);
+        assert_eq!(minimal_cells, json!(["<none>", "*", "", "80"]));
         let rules: Vec<Value> = ["a", "b", "c", "d", "e"].map(host).into();
-        let full = cells(
+        let full_cells = cells(
             json!({"ingressClassName": "kagero", "rules": rules, "tls": [{}]}),
             json!([{"ip": "10.0.0.2"}, {"ip": "10.0.0.1"}, {"hostname": "n"}]),
         );
@@ -160,7 +163,7 @@ mod tests {
             "10.0.0.1,10.0.0.2,n",
             "80, 443",
         ];
-        assert_eq!(full, json!(expected));
+        assert_eq!(full_cells, json!(expected));
     }
 
     #[test]
@@ -170,7 +173,7 @@ mod tests {
             Value::from(class_cells(&object, Timestamp::UNIX_EPOCH)[1..3].to_vec())
         };
         assert_eq!(cells(Value::Null), json!(["a.b/c", "<none>"]));
-        let full = json!({"apiGroup": "k.io", "kind": "P", "name": "n"});
-        assert_eq!(cells(full), json!(["a.b/c", "P.k.io/n"]));
+        let parameters = json!({"apiGroup": "k.io", "kind": "P", "name": "n"});
+        assert_eq!(cells(parameters), json!(["a.b/c", "P.k.io/n"]));
     }
 }

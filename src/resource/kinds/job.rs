@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::{containers, number, selector};
-use super::{AGE, NAME, VERBS, status, text, wide};
+use super::workload::{integer_or_zero, join_container_field, selector_text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::defaults::batch as defaults;
 use crate::resource::kinds::row::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{age, duration, name};
@@ -20,32 +20,32 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("batch", "Job")],
+    subresources: &[status_subresource("batch", "Job")],
     columns: &[
-        NAME,
-        text("Status", "Its state"),
-        text("Completions", "Succeeded pods / pods that must succeed"),
-        text("Duration", "Time from its start to its completion"),
-        AGE,
-        wide("Containers", "Names of the template's containers"),
-        wide("Images", "Images of the template's containers"),
-        wide("Selector", "Selector of its pods"),
+        NAME_COLUMN,
+        text_column("Status", "Its state"),
+        text_column("Completions", "Succeeded pods / pods that must succeed"),
+        text_column("Duration", "Time from its start to its completion"),
+        AGE_COLUMN,
+        wide_column("Containers", "Names of the template's containers"),
+        wide_column("Images", "Images of the template's containers"),
+        wide_column("Selector", "Selector of its pods"),
     ],
     cells,
-    fields: &[SelectableField {
+    selectable_fields: &[SelectableField {
         label: "status.successful",
         pointers: &["/status/succeeded"],
-        absent: "0",
+        value_if_absent: "0",
     }],
     rules: Rules {
-        generation: true,
+        has_generation: true,
         orphans_by_default: true,
-        pod_spec: Some("/spec/template/spec"),
-        default: defaults::job,
-        prepare: defaults::generate_selector,
+        pod_spec_pointer: Some("/spec/template/spec"),
+        set_defaults: defaults::job,
+        prepare_for_create: defaults::generate_selector,
         validate: validate::job,
         validate_update: validate::job_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -56,23 +56,23 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         json!(completions(object)),
         json!(run_time(&object["status"], now)),
         age(object, now),
-        json!(containers(object, "name")),
-        json!(containers(object, "image")),
-        json!(selector(object)),
+        json!(join_container_field(object, "name")),
+        json!(join_container_field(object, "image")),
+        json!(selector_text(object)),
     ]
 }
 
 fn state(object: &Value) -> &'static str {
     let conditions = object["status"]["conditions"].as_array();
-    let has_condition = |kind: &str| {
+    let has_condition = |condition_type: &str| {
         let mut conditions = conditions.into_iter().flatten();
-        conditions.any(|c| c["type"] == kind && c["status"] == "True")
+        conditions.any(|c| c["type"] == condition_type && c["status"] == "True")
     };
-    let is_deleting = !object["metadata"]["deletionTimestamp"].is_null();
+    let is_being_deleted = !object["metadata"]["deletionTimestamp"].is_null();
     match () {
         () if has_condition("Complete") => "Complete",
         () if has_condition("Failed") => "Failed",
-        () if is_deleting => "Terminating",
+        () if is_being_deleted => "Terminating",
         () if has_condition("Suspended") => "Suspended",
         () if has_condition("FailureTarget") => "FailureTarget",
         () if has_condition("SuccessCriteriaMet") => "SuccessCriteriaMet",
@@ -80,12 +80,14 @@ fn state(object: &Value) -> &'static str {
     }
 }
 
+/// The cell of the column `Completions`, for example `2/5`. A Job without `spec.completions` needs only one successful
+/// pod. If such a Job runs 3 pods in parallel, the cell is `0/1 of 3`.
 fn completions(object: &Value) -> String {
-    let succeeded = number(&object["status"]["succeeded"]);
+    let succeeded = integer_or_zero(&object["status"]["succeeded"]);
     if let Some(desired) = object["spec"]["completions"].as_i64() {
         return format!("{succeeded}/{desired}");
     }
-    match number(&object["spec"]["parallelism"]) {
+    match integer_or_zero(&object["spec"]["parallelism"]) {
         ..=1 => format!("{succeeded}/1"),
         parallelism => format!("{succeeded}/1 of {parallelism}"),
     }

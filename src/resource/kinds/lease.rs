@@ -1,6 +1,6 @@
-//! The registry row of Leases. A Lease names its current holder, which renews it.
+//! The registry row of Leases. A Lease is a lock that expires unless its holder renews it.
 
-use super::{AGE, NAME, VERBS, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::validate::config;
@@ -16,14 +16,18 @@ pub(super) const KIND: Kind = Kind {
     namespaced: true,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, text("Holder", "Its current holder"), AGE],
+    columns: &[
+        NAME_COLUMN,
+        text_column("Holder", "Its current holder"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
         let holder = text_or(&object["spec"]["holderIdentity"], "");
         vec![name(object), holder, age(object, now)]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
         validate: config::lease,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };

@@ -1,4 +1,5 @@
-//! The registry: the table of all built-in kinds, with one row per kind. Each file defines one row or a few related rows.
+//! The registry: the table of all built-in kinds, with one row per kind. Each file defines one row or a few related
+//! rows.
 //!
 //! A row defines a kind's names, verbs, table columns, defaults and validation. Longer functions for defaults and
 //! validation are in the modules `defaults` and `validate`.
@@ -48,7 +49,7 @@ mod workload;
 
 use row::{Column, Kind, Rules, SelectableField, Subresource};
 
-/// All rows. The core group is first, as in discovery.
+/// The rows of all stored kinds, in the order in which API discovery lists them.
 pub(super) static ALL: &[Kind] = &[
     config::CONFIG_MAP,
     endpoints::ENDPOINTS,
@@ -116,7 +117,7 @@ pub(super) static ALL: &[Kind] = &[
     admission_policy::VALIDATING_BINDING,
 ];
 
-/// The fields that ordinary cluster-scoped kinds share.
+/// The row of an ordinary cluster-scoped kind, without names. Other rows take their remaining fields from this row.
 const BASE_ROW: Kind = Kind {
     group: "",
     version: "v1",
@@ -128,10 +129,10 @@ const BASE_ROW: Kind = Kind {
     namespaced: false,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, AGE],
+    columns: &[NAME_COLUMN, AGE_COLUMN],
     cells: |object, now| vec![table::name(object), table::age(object, now)],
-    fields: &[],
-    rules: Rules::NONE,
+    selectable_fields: &[],
+    rules: Rules::DEFAULT,
 };
 
 /// Verbs of an ordinary resource.
@@ -158,7 +159,7 @@ const SCALE: Subresource = Subresource {
 };
 
 /// The subresource that forwards requests of any HTTP method to a backend.
-const fn proxy(kind: &'static str) -> Subresource {
+const fn proxy_subresource(kind: &'static str) -> Subresource {
     Subresource {
         name: "proxy",
         group: "",
@@ -168,7 +169,7 @@ const fn proxy(kind: &'static str) -> Subresource {
     }
 }
 
-const fn status(group: &'static str, kind: &'static str) -> Subresource {
+const fn status_subresource(group: &'static str, kind: &'static str) -> Subresource {
     Subresource {
         name: "status",
         group,
@@ -178,11 +179,11 @@ const fn status(group: &'static str, kind: &'static str) -> Subresource {
     }
 }
 
-const NAME: Column = text("Name", "Unique within its namespace");
-const AGE: Column = text("Age", "Time since the object was created");
+const NAME_COLUMN: Column = text_column("Name", "Unique within its namespace");
+const AGE_COLUMN: Column = text_column("Age", "Time since the object was created");
 
 /// A text column that `kubectl get` always shows.
-const fn text(name: &'static str, description: &'static str) -> Column {
+const fn text_column(name: &'static str, description: &'static str) -> Column {
     Column {
         name,
         type_: "string",
@@ -191,27 +192,30 @@ const fn text(name: &'static str, description: &'static str) -> Column {
     }
 }
 
-/// A text column that only `get -o wide` shows.
-const fn wide(name: &'static str, description: &'static str) -> Column {
+/// A text column that only `kubectl get -o wide` shows.
+const fn wide_column(name: &'static str, description: &'static str) -> Column {
     Column {
         wide: true,
-        ..text(name, description)
+        ..text_column(name, description)
     }
 }
 
-/// A column with numbers.
-const fn count(name: &'static str, description: &'static str) -> Column {
+/// An integer column that `kubectl get` always shows.
+const fn integer_column(name: &'static str, description: &'static str) -> Column {
     Column {
         type_: "integer",
-        ..text(name, description)
+        ..text_column(name, description)
     }
 }
 
-/// A field for field selectors; its value is "" if it is absent.
-const fn field(label: &'static str, pointers: &'static [&'static str]) -> SelectableField {
+/// A field that field selectors may use. If an object lacks the field, selectors see the value "".
+const fn selectable_field(
+    label: &'static str,
+    pointers: &'static [&'static str],
+) -> SelectableField {
     SelectableField {
         label,
         pointers,
-        absent: "",
+        value_if_absent: "",
     }
 }

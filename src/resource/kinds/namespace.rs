@@ -1,9 +1,10 @@
-//! The registry row of Namespaces. A namespace is deleted in two steps. First it becomes `Terminating`, and a controller
-//! deletes the objects in it. When the namespace is empty, the controller calls `/finalize`.
+//! The registry row of Namespaces. A namespace is deleted in two steps. First it becomes `Terminating`, and a
+//! controller deletes the objects in it. When the namespace is empty, the controller updates the subresource
+//! `finalize`, which lets the deletion finish.
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, field, status, text};
+use super::{AGE_COLUMN, NAME_COLUMN, selectable_field, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
@@ -18,7 +19,7 @@ pub(super) const KIND: Kind = Kind {
     short_names: &["ns"],
     categories: &[],
     namespaced: false,
-    // As in Kubernetes there is no deletecollection, so that one request cannot empty the whole cluster.
+    // As in Kubernetes, there is no verb `deletecollection`, so that one request cannot empty the whole cluster.
     verbs: &[
         "create", "delete", "get", "list", "patch", "update", "watch",
     ],
@@ -30,36 +31,40 @@ pub(super) const KIND: Kind = Kind {
             kind: "Namespace",
             verbs: &["update"],
         },
-        status("", "Namespace"),
+        status_subresource("", "Namespace"),
     ],
-    columns: &[NAME, text("Status", "Active or Terminating"), AGE],
+    columns: &[
+        NAME_COLUMN,
+        text_column("Status", "Active or Terminating"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
         let phase = text_or(&object["status"]["phase"], "");
         vec![name(object), phase, age(object, now)]
     },
-    fields: &[field("status.phase", &["/status/phase"])],
+    selectable_fields: &[selectable_field("status.phase", &["/status/phase"])],
     rules: Rules {
-        name: names::dns_label,
-        returns_deleted: true,
-        default: label_with_name,
-        prepare,
+        name_format: names::dns_label,
+        returns_deleted_object: true,
+        set_defaults: add_name_label,
+        prepare_for_create,
         restore_fields: |new, current| copy_field(new, current, "spec"),
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
-/// The finalizer that `/finalize` removes when the namespace is empty.
+/// The finalizer that keeps a deleted namespace until it is empty.
 const FINALIZER: &str = "kubernetes";
 
 /// Adds the name as a label, so that selectors can choose namespaces by name.
-fn label_with_name(object: &mut Value) {
+fn add_name_label(object: &mut Value) {
     let name = object["metadata"]["name"].clone();
     if name.is_string() {
         object["metadata"]["labels"]["kubernetes.io/metadata.name"] = name;
     }
 }
 
-fn prepare(object: &mut Value) {
+fn prepare_for_create(object: &mut Value) {
     object["status"] = json!({"phase": "Active"});
     let finalizers = &object["spec"]["finalizers"];
     let mut finalizers: Vec<Value> = finalizers.as_array().cloned().unwrap_or_default();

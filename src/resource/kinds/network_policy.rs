@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::schema::json::{ensure_object, is_non_empty_list, items, set_default};
+use crate::resource::schema::json::{ensure_object, is_non_empty_list, items_mut, set_default};
 use crate::resource::selector;
 use crate::resource::validate::network_policy;
 
@@ -20,22 +20,30 @@ pub(super) const KIND: Kind = Kind {
     namespaced: true,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, text("Pod-Selector", "The pods that it limits"), AGE],
+    columns: &[
+        NAME_COLUMN,
+        text_column("Pod-Selector", "The pods that it limits"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
-        let pods = selector::text(&object["spec"]["podSelector"]);
-        let pods = if pods.is_empty() { NONE.into() } else { pods };
-        vec![name(object), json!(pods), age(object, now)]
+        let pod_selector = selector::selector_text(&object["spec"]["podSelector"]);
+        let pod_selector = if pod_selector.is_empty() {
+            NONE.into()
+        } else {
+            pod_selector
+        };
+        vec![name(object), json!(pod_selector), age(object, now)]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        default,
+        has_generation: true,
+        set_defaults,
         validate: network_policy::network_policy,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
-fn default(object: &mut Value) {
+fn set_defaults(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     ensure_object(spec, "podSelector");
     if !is_non_empty_list(&spec["policyTypes"]) {
@@ -46,8 +54,8 @@ fn default(object: &mut Value) {
         };
     }
     for direction in ["ingress", "egress"] {
-        for rule in items(spec, direction) {
-            for port in items(rule, "ports") {
+        for rule in items_mut(spec, direction) {
+            for port in items_mut(rule, "ports") {
                 set_default(port, "protocol", "TCP");
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, status, text, wide};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::kinds::row::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::validate::node;
@@ -20,29 +20,29 @@ pub(super) const KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     verbs: VERBS,
-    subresources: &[status("", "Node")],
+    subresources: &[status_subresource("", "Node")],
     columns: &[
-        NAME,
-        text("Status", "Whether it is ready and accepts pods"),
-        text("Roles", "From its labels node-role.kubernetes.io/*"),
-        AGE,
-        text("Version", "Version of its agent"),
-        wide("Internal-IP", "Address within the cluster"),
-        wide("External-IP", "Address from outside"),
-        wide("OS-Image", "Its operating system"),
-        wide("Kernel-Version", "Its kernel"),
-        wide("Container-Runtime", "Its container runtime"),
+        NAME_COLUMN,
+        text_column("Status", "Whether it is ready and accepts pods"),
+        text_column("Roles", "From its labels node-role.kubernetes.io/*"),
+        AGE_COLUMN,
+        text_column("Version", "Version of its agent"),
+        wide_column("Internal-IP", "Address within the cluster"),
+        wide_column("External-IP", "Address from outside"),
+        wide_column("OS-Image", "Its operating system"),
+        wide_column("Kernel-Version", "Its kernel"),
+        wide_column("Container-Runtime", "Its container runtime"),
     ],
     cells,
-    fields: &[SelectableField {
+    selectable_fields: &[SelectableField {
         label: "spec.unschedulable",
         pointers: &["/spec/unschedulable"],
-        absent: "false",
+        value_if_absent: "false",
     }],
     rules: Rules {
-        status_on_create: true,
+        allows_status_on_create: true,
         validate: node::node,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -55,8 +55,8 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         json!(roles(object)),
         age(object, now),
         text_or(&info["kubeletVersion"], ""),
-        json!(address(object, "InternalIP")),
-        json!(address(object, "ExternalIP")),
+        json!(address_of_type(object, "InternalIP")),
+        json!(address_of_type(object, "ExternalIP")),
         text_or(&info["osImage"], UNKNOWN),
         text_or(&info["kernelVersion"], UNKNOWN),
         text_or(&info["containerRuntimeVersion"], UNKNOWN),
@@ -65,11 +65,11 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 fn readiness(object: &Value) -> String {
     let conditions = object["status"]["conditions"].as_array();
-    let ready = conditions
+    let ready_condition = conditions
         .into_iter()
         .flatten()
         .find(|c| c["type"] == "Ready");
-    let mut text = match ready {
+    let mut text = match ready_condition {
         Some(condition) if condition["status"] == "True" => "Ready",
         Some(_) => "NotReady",
         None => "Unknown",
@@ -83,7 +83,7 @@ fn readiness(object: &Value) -> String {
 
 fn roles(object: &Value) -> String {
     let labels = object["metadata"]["labels"].as_object();
-    let role = |(key, value): (&String, &Value)| {
+    let role_of_label = |(key, value): (&String, &Value)| {
         let value = value.as_str().unwrap_or_default();
         match key.strip_prefix("node-role.kubernetes.io/") {
             Some(role) if !role.is_empty() => Some(role.to_owned()),
@@ -91,15 +91,22 @@ fn roles(object: &Value) -> String {
             _ => None,
         }
     };
-    let roles: BTreeSet<String> = labels.into_iter().flatten().filter_map(role).collect();
+    let roles: BTreeSet<String> = labels
+        .into_iter()
+        .flatten()
+        .filter_map(role_of_label)
+        .collect();
     if roles.is_empty() {
         return NONE.to_owned();
     }
     roles.into_iter().collect::<Vec<_>>().join(",")
 }
 
-fn address<'a>(object: &'a Value, kind: &str) -> &'a str {
+fn address_of_type<'a>(object: &'a Value, address_type: &str) -> &'a str {
     let addresses = object["status"]["addresses"].as_array();
-    let address = addresses.into_iter().flatten().find(|a| a["type"] == kind);
+    let address = addresses
+        .into_iter()
+        .flatten()
+        .find(|a| a["type"] == address_type);
     address.and_then(|a| a["address"].as_str()).unwrap_or(NONE)
 }

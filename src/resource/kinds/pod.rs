@@ -2,7 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, SUBRESOURCE_VERBS, VERBS, field, pod_cells, proxy, status, text, wide};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, SUBRESOURCE_VERBS, VERBS, pod_cells, proxy_subresource,
+    selectable_field, status_subresource, text_column, wide_column,
+};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules, SelectableField, Subresource};
 use crate::resource::schema::json::{copy_field, is_non_empty_list};
@@ -68,7 +71,7 @@ pub(super) const KIND: Kind = Kind {
             kind: "PodPortForwardOptions",
             verbs: &["create", "get"],
         },
-        proxy("PodProxyOptions"),
+        proxy_subresource("PodProxyOptions"),
         Subresource {
             name: "resize",
             group: "",
@@ -76,48 +79,49 @@ pub(super) const KIND: Kind = Kind {
             kind: "Pod",
             verbs: SUBRESOURCE_VERBS,
         },
-        status("", "Pod"),
+        status_subresource("", "Pod"),
     ],
     columns: &[
-        NAME,
-        text("Ready", "Ready containers / all containers"),
-        text("Status", "Its current state"),
-        text("Restarts", "How often its containers were restarted"),
-        AGE,
-        wide("IP", "Its address"),
-        wide("Node", "Node to which it is bound"),
-        wide(
+        NAME_COLUMN,
+        text_column("Ready", "Ready containers / all containers"),
+        text_column("Status", "Its current state"),
+        text_column("Restarts", "How often its containers were restarted"),
+        AGE_COLUMN,
+        wide_column("IP", "Its address"),
+        wide_column("Node", "Node to which it is bound"),
+        wide_column(
             "Nominated Node",
             "Node where it will run when other pods have made room",
         ),
-        wide(
+        wide_column(
             "Readiness Gates",
             "Readiness gates that are true / all readiness gates",
         ),
     ],
     cells: pod_cells::cells,
-    fields: &[
-        field("spec.nodeName", &["/spec/nodeName"]),
-        field("spec.restartPolicy", &["/spec/restartPolicy"]),
-        field("spec.schedulerName", &["/spec/schedulerName"]),
-        field("spec.serviceAccountName", &["/spec/serviceAccountName"]),
+    selectable_fields: &[
+        selectable_field("spec.nodeName", &["/spec/nodeName"]),
+        selectable_field("spec.restartPolicy", &["/spec/restartPolicy"]),
+        selectable_field("spec.schedulerName", &["/spec/schedulerName"]),
+        selectable_field("spec.serviceAccountName", &["/spec/serviceAccountName"]),
         SelectableField {
             label: "spec.hostNetwork",
             pointers: &["/spec/hostNetwork"],
-            absent: "false",
+            value_if_absent: "false",
         },
-        field("status.phase", &["/status/phase"]),
-        field("status.podIP", &["/status/podIP"]),
-        field("status.podIPs", &["/status/podIPs/0/ip"]),
-        field("status.nominatedNodeName", &["/status/nominatedNodeName"]),
+        selectable_field("status.phase", &["/status/phase"]),
+        selectable_field("status.podIP", &["/status/podIP"]),
+        selectable_field("status.podIPs", &["/status/podIPs/0/ip"]),
+        selectable_field("status.nominatedNodeName", &["/status/nominatedNodeName"]),
     ],
     rules: Rules {
-        generation: true,
-        returns_deleted: true,
-        pod_spec: Some("/spec"),
-        default: |object| defaults::pod::spec(&mut object["spec"]),
-        prepare,
+        has_generation: true,
+        returns_deleted_object: true,
+        pod_spec_pointer: Some("/spec"),
+        set_defaults: |object| defaults::pod::spec(&mut object["spec"]),
+        prepare_for_create,
         // Admission added these fields when the pod was created, so they are missing if a client resends its manifest.
+        // Keep their stored values in that case.
         restore_fields: |new, current| {
             for field in ["priority", "preemptionPolicy", "priorityClassName"] {
                 if new["spec"][field].is_null() {
@@ -125,15 +129,15 @@ pub(super) const KIND: Kind = Kind {
                 }
             }
         },
-        validate: |object, causes| validate::pod::spec(&object["spec"], "spec", causes),
+        validate: |object, causes| validate::pod::check_spec(&object["spec"], "spec", causes),
         validate_update: pod_update::check,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
-fn prepare(object: &mut Value) {
-    let class = defaults::pod::quality_of_service(&object["spec"]);
-    object["status"] = json!({"phase": "Pending", "qosClass": class});
+fn prepare_for_create(object: &mut Value) {
+    let qos_class = defaults::pod::quality_of_service(&object["spec"]);
+    object["status"] = json!({"phase": "Pending", "qosClass": qos_class});
     if is_non_empty_list(&object["spec"]["schedulingGates"]) {
         object["status"]["conditions"] = json!([{
             "type": "PodScheduled",

@@ -1,4 +1,5 @@
-//! The cells of a pod's table row. The most complex is STATUS, which combines phase, containers and deletion.
+//! The cells of a pod's table row. The most complex cell is STATUS. It depends on the pod's phase, on the states of its
+//! containers, and on whether the pod is being deleted.
 //!
 //! The rules are those of Kubernetes' server-side printer.
 
@@ -10,7 +11,7 @@ use crate::resource::kinds::table::{NONE, age, name, since, text_or};
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let summary = summarize(object);
     let status = &object["status"];
-    let restarts = match &summary.last_restart {
+    let restarts = match &summary.last_restart_time {
         Some(time) if summary.restarts > 0 => {
             let ago = since(&json!(time), now);
             format!("{} ({ago} ago)", summary.restarts)
@@ -22,7 +23,10 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         .unwrap_or(&status["podIP"]);
     vec![
         name(object),
-        json!(format!("{}/{}", summary.ready, summary.total)),
+        json!(format!(
+            "{}/{}",
+            summary.ready_containers, summary.total_containers
+        )),
         json!(summary.reason),
         json!(restarts),
         age(object, now),
@@ -35,58 +39,62 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 #[derive(Default)]
 struct Summary {
+    /// The text of the cell STATUS.
     reason: String,
-    ready: usize,
-    total: usize,
+    ready_containers: usize,
+    /// Sidecars count as containers, but other init containers do not.
+    total_containers: usize,
     restarts: i64,
-    last_restart: Option<String>,
+    last_restart_time: Option<String>,
 }
 
 impl Summary {
-    fn count_restarts(&mut self, container: &Value) {
+    fn add_restarts_of(&mut self, container: &Value) {
         self.restarts += container["restartCount"].as_i64().unwrap_or(0);
-        let finished = &container["lastState"]["terminated"]["finishedAt"];
-        let finished = finished.as_str().map(str::to_owned);
+        let finished_at = &container["lastState"]["terminated"]["finishedAt"];
+        let finished_at = finished_at.as_str().map(str::to_owned);
         // Times in RFC 3339 and UTC can be compared as text.
-        self.last_restart = self.last_restart.take().max(finished);
+        self.last_restart_time = self.last_restart_time.take().max(finished_at);
     }
 }
 
 fn summarize(object: &Value) -> Summary {
     let (spec, status) = (&object["spec"], &object["status"]);
     let is_sidecar = |container: &Value| {
-        let mut init_containers = array(&spec["initContainers"]).iter();
+        let mut init_containers = array_or_empty(&spec["initContainers"]).iter();
         init_containers.any(|c| c["name"] == container["name"] && c["restartPolicy"] == "Always")
     };
-    let sidecars = array(&spec["initContainers"])
+    let sidecars = array_or_empty(&spec["initContainers"])
         .iter()
         .filter(|c| c["restartPolicy"] == "Always");
     let mut summary = Summary {
-        reason: text(&status["phase"]).to_owned(),
-        total: array(&spec["containers"]).len() + sidecars.count(),
+        reason: str_or_empty(&status["phase"]).to_owned(),
+        total_containers: array_or_empty(&spec["containers"]).len() + sidecars.count(),
         ..Summary::default()
     };
-    if !text(&status["reason"]).is_empty() {
-        text(&status["reason"]).clone_into(&mut summary.reason);
+    if !str_or_empty(&status["reason"]).is_empty() {
+        str_or_empty(&status["reason"]).clone_into(&mut summary.reason);
     }
-    if condition(status, "PodScheduled").is_some_and(|c| c["reason"] == "SchedulingGated") {
+    if find_condition(status, "PodScheduled").is_some_and(|c| c["reason"] == "SchedulingGated") {
         summary.reason = "SchedulingGated".into();
     }
-    let is_initializing = summarize_init(&mut summary, object, &is_sidecar);
-    let is_initialized = condition(status, "Initialized").is_some_and(|c| c["status"] == "True");
+    let is_initializing = summarize_init_containers(&mut summary, object, &is_sidecar);
+    let is_initialized =
+        find_condition(status, "Initialized").is_some_and(|c| c["status"] == "True");
     if !is_initializing || is_initialized {
+        // After initialization, only the restarts of sidecars and of ordinary containers count.
         summary.restarts = 0;
-        summary.last_restart = None;
-        for container in array(&status["initContainerStatuses"])
+        summary.last_restart_time = None;
+        for container in array_or_empty(&status["initContainerStatuses"])
             .iter()
             .filter(|c| is_sidecar(c))
         {
-            summary.count_restarts(container);
+            summary.add_restarts_of(container);
         }
         summarize_containers(&mut summary, status);
     }
     if !object["metadata"]["deletionTimestamp"].is_null() {
-        let is_finished = matches!(text(&status["phase"]), "Succeeded" | "Failed");
+        let is_finished = matches!(str_or_empty(&status["phase"]), "Succeeded" | "Failed");
         if status["reason"] == "NodeLost" {
             summary.reason = "Unknown".into();
         } else if !is_finished {
@@ -98,31 +106,31 @@ fn summarize(object: &Value) -> Summary {
 
 /// Summarises the init containers, and stops at the first one that the pod still waits for. Returns true if the pod
 /// still waits for an init container.
-fn summarize_init(
+fn summarize_init_containers(
     summary: &mut Summary,
     object: &Value,
     is_sidecar: &dyn Fn(&Value) -> bool,
 ) -> bool {
-    let total = array(&object["spec"]["initContainers"]).len();
-    let statuses = array(&object["status"]["initContainerStatuses"]);
+    let init_count = array_or_empty(&object["spec"]["initContainers"]).len();
+    let statuses = array_or_empty(&object["status"]["initContainerStatuses"]);
     for (index, container) in statuses.iter().enumerate() {
-        summary.count_restarts(container);
+        summary.add_restarts_of(container);
         let state = &container["state"];
         let terminated = &state["terminated"];
-        let waiting = text(&state["waiting"]["reason"]);
+        let waiting_reason = str_or_empty(&state["waiting"]["reason"]);
         if terminated["exitCode"] == 0 {
             continue;
         }
         if is_sidecar(container) && container["started"] == true {
-            summary.ready += usize::from(container["ready"] == true);
+            summary.ready_containers += usize::from(container["ready"] == true);
             continue;
         }
         summary.reason = if !terminated.is_null() {
             format!("Init:{}", exit_reason(terminated))
-        } else if !waiting.is_empty() && waiting != "PodInitializing" {
-            format!("Init:{waiting}")
+        } else if !waiting_reason.is_empty() && waiting_reason != "PodInitializing" {
+            format!("Init:{waiting_reason}")
         } else {
-            format!("Init:{index}/{total}")
+            format!("Init:{index}/{init_count}")
         };
         return true;
     }
@@ -132,27 +140,27 @@ fn summarize_init(
 fn summarize_containers(summary: &mut Summary, status: &Value) {
     let mut is_any_running = false;
     // Iterate in reverse, so that the reason of the first container overwrites the other reasons.
-    for container in array(&status["containerStatuses"]).iter().rev() {
-        summary.count_restarts(container);
+    for container in array_or_empty(&status["containerStatuses"]).iter().rev() {
+        summary.add_restarts_of(container);
         let state = &container["state"];
-        let waiting = text(&state["waiting"]["reason"]);
-        if !waiting.is_empty() {
-            waiting.clone_into(&mut summary.reason);
+        let waiting_reason = str_or_empty(&state["waiting"]["reason"]);
+        if !waiting_reason.is_empty() {
+            waiting_reason.clone_into(&mut summary.reason);
         } else if !state["terminated"].is_null() {
             summary.reason = exit_reason(&state["terminated"]);
         } else if container["ready"] == true && !state["running"].is_null() {
             is_any_running = true;
-            summary.ready += 1;
+            summary.ready_containers += 1;
         }
     }
     if summary.reason == "Completed" && is_any_running {
-        let ready = condition(status, "Ready").is_some_and(|c| c["status"] == "True");
-        summary.reason = if ready { "Running" } else { "NotReady" }.into();
+        let is_ready = find_condition(status, "Ready").is_some_and(|c| c["status"] == "True");
+        summary.reason = if is_ready { "Running" } else { "NotReady" }.into();
     }
 }
 
 fn exit_reason(terminated: &Value) -> String {
-    let reason = text(&terminated["reason"]);
+    let reason = str_or_empty(&terminated["reason"]);
     let signal = terminated["signal"].as_i64().unwrap_or(0);
     match (reason, signal) {
         ("", 0) => format!("ExitCode:{}", terminated["exitCode"].as_i64().unwrap_or(0)),
@@ -162,28 +170,28 @@ fn exit_reason(terminated: &Value) -> String {
 }
 
 fn readiness_gates(object: &Value) -> String {
-    let gates = array(&object["spec"]["readinessGates"]);
+    let gates = array_or_empty(&object["spec"]["readinessGates"]);
     if gates.is_empty() {
         return NONE.to_owned();
     }
     let is_true = |gate: &&Value| {
-        condition(&object["status"], text(&gate["conditionType"]))
+        find_condition(&object["status"], str_or_empty(&gate["conditionType"]))
             .is_some_and(|c| c["status"] == "True")
     };
     format!("{}/{}", gates.iter().filter(is_true).count(), gates.len())
 }
 
-fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
-    array(&status["conditions"])
+fn find_condition<'a>(status: &'a Value, condition_type: &str) -> Option<&'a Value> {
+    array_or_empty(&status["conditions"])
         .iter()
-        .find(|c| c["type"] == kind)
+        .find(|c| c["type"] == condition_type)
 }
 
-fn array(value: &Value) -> &[Value] {
+fn array_or_empty(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> &str {
+fn str_or_empty(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
@@ -252,15 +260,14 @@ mod tests {
         assert_eq!(status_of(&pod), "Terminating");
         pod["status"]["reason"] = json!("NodeLost");
         assert_eq!(status_of(&pod), "Unknown");
-        let evicted = json!({"status": {"phase": "Failed", "reason": "Evicted"}});
-        assert_eq!(status_of(&evicted), "Evicted");
-        let mut finished =
+        let evicted_pod = json!({"status": {"phase": "Failed", "reason": "Evicted"}});
+        assert_eq!(status_of(&evicted_pod), "Evicted");
+        let finished_pod =
             json!({"metadata": {"deletionTimestamp": "x"}, "status": {"phase": "Succeeded"}});
-        assert_eq!(status_of(&finished), "Succeeded");
-        finished["metadata"] = json!({});
-        finished["status"] = json!({"phase": "Pending", "conditions": [
-            {"type": "PodScheduled", "status": "False", "reason": "SchedulingGated"}]});
-        assert_eq!(status_of(&finished), "SchedulingGated");
+        assert_eq!(status_of(&finished_pod), "Succeeded");
+        let gated_pod = json!({"metadata": {}, "status": {"phase": "Pending", "conditions": [
+            {"type": "PodScheduled", "status": "False", "reason": "SchedulingGated"}]}});
+        assert_eq!(status_of(&gated_pod), "SchedulingGated");
     }
 
     #[test]
@@ -307,7 +314,14 @@ mod tests {
                 "containerStatuses": [{"name": "c", "ready": true, "restartCount": 1, "state": {"running": {}}}]},
         });
         let summary = summarize(&pod);
-        assert_eq!((summary.ready, summary.total, summary.restarts), (2, 2, 3));
+        assert_eq!(
+            (
+                summary.ready_containers,
+                summary.total_containers,
+                summary.restarts
+            ),
+            (2, 2, 3)
+        );
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! The registry row of PodTemplates. As in Kubernetes, no built-in controller reads them; third-party controllers may.
+//! The registry row of PodTemplates. As in Kubernetes, only third-party controllers read them.
 
 use serde_json::json;
 
-use super::workload::template_containers;
-use super::{BASE_ROW, NAME, text};
+use super::workload::join_template_container_field;
+use super::{BASE_ROW, NAME_COLUMN, text_column};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, name};
@@ -15,10 +15,10 @@ pub(super) const KIND: Kind = Kind {
     singular: "podtemplate",
     namespaced: true,
     columns: &[
-        NAME,
-        text("Containers", "Names of the template's containers"),
-        text("Images", "Images of the template's containers"),
-        text("Pod Labels", "Labels of its pods"),
+        NAME_COLUMN,
+        text_column("Containers", "Names of the template's containers"),
+        text_column("Images", "Images of the template's containers"),
+        text_column("Pod Labels", "Labels of its pods"),
     ],
     cells: |object, _| {
         let template = &object["template"];
@@ -27,21 +27,21 @@ pub(super) const KIND: Kind = Kind {
         let labels: Vec<String> = labels
             .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
             .collect();
-        let labels = Some(labels.join(",")).filter(|text| !text.is_empty());
+        let labels_text = Some(labels.join(",")).filter(|text| !text.is_empty());
         vec![
             name(object),
-            json!(template_containers(template, "name")),
-            json!(template_containers(template, "image")),
-            json!(labels.unwrap_or_else(|| NONE.to_owned())),
+            json!(join_template_container_field(template, "name")),
+            json!(join_template_container_field(template, "image")),
+            json!(labels_text.unwrap_or_else(|| NONE.to_owned())),
         ]
     },
     rules: Rules {
-        returns_deleted: true,
-        generation: true,
-        pod_spec: Some("/template/spec"),
-        default: defaults::template,
+        returns_deleted_object: true,
+        has_generation: true,
+        pod_spec_pointer: Some("/template/spec"),
+        set_defaults: defaults::template,
         validate: workload::pod_template_object,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
 use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::set_default;
@@ -20,17 +20,17 @@ pub(super) const KIND: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
+        NAME_COLUMN,
         Column {
             type_: "integer",
-            ..text("Value", "The priority of its pods")
+            ..text_column("Value", "The priority of its pods")
         },
-        text(
+        text_column(
             "Global-Default",
             "Whether pods without a class get this class",
         ),
-        AGE,
-        text(
+        AGE_COLUMN,
+        text_column(
             "PreemptionPolicy",
             "Whether its pods may preempt other pods",
         ),
@@ -44,11 +44,11 @@ pub(super) const KIND: Kind = Kind {
             text_or(&object["preemptionPolicy"], ""),
         ]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        default: |object| set_default(object, "preemptionPolicy", "PreemptLowerPriority"),
+        set_defaults: |object| set_default(object, "preemptionPolicy", "PreemptLowerPriority"),
         validate: priority_class::check,
         validate_update: priority_class::check_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };

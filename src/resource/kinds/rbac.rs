@@ -3,33 +3,36 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, text, wide};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column, wide_column};
 use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::request::names;
 use crate::resource::validate::rbac;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-const ROLE_COLUMNS: &[Column] = &[NAME, text("Created At", "When it was created")];
+const ROLE_COLUMNS: &[Column] = &[
+    NAME_COLUMN,
+    text_column("Created At", "When it was created"),
+];
 const BINDING_COLUMNS: &[Column] = &[
-    NAME,
-    text("Role", "The role that it grants"),
-    AGE,
-    wide("Users", "Users who get the role"),
-    wide("Groups", "Groups that get the role"),
-    wide("ServiceAccounts", "ServiceAccounts that get the role"),
+    NAME_COLUMN,
+    text_column("Role", "The role that it grants"),
+    AGE_COLUMN,
+    wide_column("Users", "Users who get the role"),
+    wide_column("Groups", "Groups that get the role"),
+    wide_column("ServiceAccounts", "ServiceAccounts that get the role"),
 ];
 const ROLE_RULES: Rules = Rules {
-    name: names::path_segment,
+    name_format: names::path_segment,
     validate: rbac::role,
-    ..Rules::NONE
+    ..Rules::DEFAULT
 };
 const BINDING_RULES: Rules = Rules {
-    name: names::path_segment,
-    default: rbac::default_binding,
+    name_format: names::path_segment,
+    set_defaults: rbac::set_binding_defaults,
     validate: rbac::binding,
     validate_update: rbac::binding_update,
-    ..Rules::NONE
+    ..Rules::DEFAULT
 };
 
 pub(super) const ROLE: Kind = Kind {
@@ -45,7 +48,7 @@ pub(super) const ROLE: Kind = Kind {
     subresources: &[],
     columns: ROLE_COLUMNS,
     cells: role_cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: ROLE_RULES,
 };
 
@@ -70,7 +73,7 @@ pub(super) const ROLE_BINDING: Kind = Kind {
     subresources: &[],
     columns: BINDING_COLUMNS,
     cells: binding_cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: BINDING_RULES,
 };
 
@@ -92,10 +95,10 @@ fn role_cells(object: &Value, _: Timestamp) -> Vec<Value> {
 fn binding_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let role = &object["roleRef"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let subjects = |kind: &str| {
+    let subjects_of_kind = |kind: &str| {
         let all_subjects = object["subjects"].as_array().into_iter().flatten();
-        let matching = all_subjects.filter(|subject| subject["kind"] == kind);
-        let names = matching.map(|subject| match subject["namespace"].as_str() {
+        let matching_subjects = all_subjects.filter(|subject| subject["kind"] == kind);
+        let names = matching_subjects.map(|subject| match subject["namespace"].as_str() {
             Some(namespace) if !namespace.is_empty() => {
                 format!("{namespace}/{}", text(&subject["name"]))
             }
@@ -107,8 +110,8 @@ fn binding_cells(object: &Value, now: Timestamp) -> Vec<Value> {
         name(object),
         json!(format!("{}/{}", text(&role["kind"]), text(&role["name"]))),
         age(object, now),
-        subjects("User"),
-        subjects("Group"),
-        subjects("ServiceAccount"),
+        subjects_of_kind("User"),
+        subjects_of_kind("Group"),
+        subjects_of_kind("ServiceAccount"),
     ]
 }

@@ -12,39 +12,42 @@ use crate::store::View;
 /// A resource that a request names: a row of the registry, or a custom resource.
 #[derive(Clone, Debug)]
 pub enum AnyKind {
-    /// Served by every cluster.
+    /// A built-in resource, which every cluster serves.
     BuiltIn(&'static Kind),
-    /// Served as long as its definition exists.
+    /// A custom resource, which is served as long as its CustomResourceDefinition exists.
     Custom(custom::Resource),
 }
 
 impl AnyKind {
-    /// Finds a resource by the parts of its URL, as it is served at the view's revision.
+    /// Finds a resource by the parts of its URL. Custom resources are looked up in `view`.
     pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Self> {
         let built_in = find(group, version, plural).map(Self::BuiltIn);
         built_in.or_else(|| custom::find(view, group, version, plural).map(Self::Custom))
     }
 
-    /// Finds the kind of objects with this apiVersion and kind.
+    /// Finds the resource whose objects have this `apiVersion` and `kind`.
     pub fn of_type(view: &View, api_version: &str, kind: &str) -> Option<Self> {
         let is_match = |found: &Self| {
             let row = found.row();
             row.kind == kind && row.api_version() == api_version
         };
         let built_in = kinds().iter().map(Self::BuiltIn).find(is_match);
-        let custom = || {
+        let find_custom = || {
             let (group, _) = api_version.split_once('/')?;
-            let all = custom::all(view, Some(group));
-            all.into_iter().map(Self::Custom).find(is_match)
+            let resources_of_group = custom::all(view, Some(group));
+            resources_of_group
+                .into_iter()
+                .map(Self::Custom)
+                .find(is_match)
         };
-        built_in.or_else(custom)
+        built_in.or_else(find_custom)
     }
 
-    /// The work of decoding a stored value of this length for a client, in bytes.
-    pub fn read_bytes(&self, stored_bytes: usize) -> usize {
+    /// Estimates how many bytes must be processed to decode a stored value of `stored_bytes` bytes for a client.
+    pub fn decode_work_bytes(&self, stored_bytes: usize) -> usize {
         match self {
             Self::BuiltIn(_) => stored_bytes,
-            Self::Custom(resource) => resource.read_bytes(stored_bytes),
+            Self::Custom(resource) => resource.decode_work_bytes(stored_bytes),
         }
     }
 
@@ -57,12 +60,12 @@ impl AnyKind {
     }
 }
 
-/// All resources of the registry, in the order of discovery.
+/// All rows of the registry, in the order in which API discovery lists them.
 pub fn kinds() -> &'static [Kind] {
     kinds::ALL
 }
 
-/// All resources of the registry, followed by the resources that are served but never stored.
+/// All rows of the registry, followed by the rows of the resources that are served but never stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
     kinds().iter().chain(UNSTORED)
 }

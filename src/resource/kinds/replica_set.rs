@@ -3,8 +3,10 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::{containers, number, selector};
-use super::{AGE, NAME, SCALE, VERBS, count, status, wide};
+use super::workload::{integer_or_zero, join_container_field, selector_text};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, SCALE, VERBS, integer_column, status_subresource, wide_column,
+};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{age, name};
@@ -20,30 +22,30 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[SCALE, status("apps", "ReplicaSet")],
+    subresources: &[SCALE, status_subresource("apps", "ReplicaSet")],
     columns: &[
-        NAME,
-        count("Desired", "Pods wanted"),
-        count("Current", "Existing pods"),
-        count("Ready", "Pods that are ready"),
-        AGE,
-        wide("Containers", "Names of the template's containers"),
-        wide("Images", "Images of the template's containers"),
-        wide("Selector", "Selector of its pods"),
+        NAME_COLUMN,
+        integer_column("Desired", "Pods wanted"),
+        integer_column("Current", "Existing pods"),
+        integer_column("Ready", "Pods that are ready"),
+        AGE_COLUMN,
+        wide_column("Containers", "Names of the template's containers"),
+        wide_column("Images", "Images of the template's containers"),
+        wide_column("Selector", "Selector of its pods"),
     ],
     cells,
-    fields: &[SelectableField {
+    selectable_fields: &[SelectableField {
         label: "status.replicas",
         pointers: &["/status/replicas"],
-        absent: "0",
+        value_if_absent: "0",
     }],
     rules: Rules {
-        generation: true,
-        pod_spec: Some("/spec/template/spec"),
-        default: defaults::replica_set,
+        has_generation: true,
+        pod_spec_pointer: Some("/spec/template/spec"),
+        set_defaults: defaults::replica_set,
         validate: workload::replica_set,
-        validate_update: workload::selector_is_immutable,
-        ..Rules::NONE
+        validate_update: workload::check_selector_unchanged,
+        ..Rules::DEFAULT
     },
 };
 
@@ -51,12 +53,12 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let status = &object["status"];
     vec![
         name(object),
-        json!(number(&object["spec"]["replicas"])),
-        json!(number(&status["replicas"])),
-        json!(number(&status["readyReplicas"])),
+        json!(integer_or_zero(&object["spec"]["replicas"])),
+        json!(integer_or_zero(&status["replicas"])),
+        json!(integer_or_zero(&status["readyReplicas"])),
         age(object, now),
-        json!(containers(object, "name")),
-        json!(containers(object, "image")),
-        json!(selector(object)),
+        json!(join_container_field(object, "name")),
+        json!(join_container_field(object, "image")),
+        json!(selector_text(object)),
     ]
 }

@@ -1,6 +1,7 @@
 //! [`Row`]: the description of one resource of the API, with its names, verbs, table columns and rules for writing.
 //!
-//! `plan` applies a row's rules; `table` and `discovery` show the row. `registry` finds rows.
+//! The module `registry` finds rows, and `plan` applies their rules to writes. The modules `table` and `discovery` use
+//! rows to build responses for clients.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -9,10 +10,10 @@ use crate::resource::custom;
 use crate::resource::request::{ResourceName, names};
 use crate::resource::validate::{Causes, Check};
 
-/// A row of the registry.
+/// The row of a built-in resource. The registry is the list of these rows.
 pub type Kind = Row<'static>;
 
-/// One resource of the API: a row of the registry, or the row that is made for a custom resource (`custom`).
+/// One resource of the API: a row of the registry, or a row that is built from a CustomResourceDefinition.
 #[derive(Clone, Copy, Debug)]
 pub struct Row<'a> {
     /// API group, "" for core.
@@ -35,12 +36,12 @@ pub struct Row<'a> {
     pub verbs: &'static [&'static str],
     /// Its subresources, e.g. `status` and `scale`.
     pub subresources: &'static [Subresource],
-    /// Columns of its table.
+    /// The columns that `kubectl get` shows.
     pub columns: &'static [Column],
-    /// Computes the cells of a table row, one for each column.
+    /// Computes what `kubectl get` shows for an object at the given time: one cell for each column.
     pub(crate) cells: fn(&Value, Timestamp) -> Vec<Value>,
-    /// Fields for selectors, in addition to `metadata.name` and `metadata.namespace`.
-    pub(crate) fields: &'static [SelectableField],
+    /// The fields that field selectors may use, in addition to `metadata.name` and `metadata.namespace`.
+    pub(crate) selectable_fields: &'static [SelectableField],
     /// Rules for writing its objects.
     pub(crate) rules: Rules<'a>,
 }
@@ -81,7 +82,7 @@ pub(crate) struct SelectableField {
     /// JSON pointers to its value; the first that exists is used.
     pub pointers: &'static [&'static str],
     /// The value that selectors see if the object does not have the field, e.g. `false`.
-    pub absent: &'static str,
+    pub value_if_absent: &'static str,
 }
 
 /// Rules for writing a resource's objects.
@@ -96,26 +97,26 @@ pub(crate) struct Rules<'a> {
     /// The prefix of the store keys, if this row shares its objects with another row. For example, the Events of
     /// `events.k8s.io` are stored as core `events`.
     pub stored_as: Option<&'static str>,
-    /// If Kagero does not act on these objects: the explanation, shown by `kubectl explain` and as a warning on
-    /// creation.
+    /// Explains why Kagero stores these objects but does not act on them; `None` if it does act on them. Users see the
+    /// text in `kubectl explain`, and as a warning when they create an object.
     pub no_effect_reason: Option<&'static str>,
     /// The format of object names.
-    pub name: names::Rule,
+    pub name_format: names::Rule,
     /// Whether `metadata.generation` counts changes of the spec.
-    pub generation: bool,
+    pub has_generation: bool,
     /// Whether the client that creates an object may set its status.
-    pub status_on_create: bool,
+    pub allows_status_on_create: bool,
     /// Whether a deletion returns the deleted object, and not a `Status`.
-    pub returns_deleted: bool,
+    pub returns_deleted_object: bool,
     /// Whether a deletion without a `propagationPolicy` orphans the dependents. As in Kubernetes, this is true for Jobs
     /// and ReplicationControllers.
     pub orphans_by_default: bool,
     /// JSON pointer to the `PodSpec` in its objects.
-    pub pod_spec: Option<&'static str>,
+    pub pod_spec_pointer: Option<&'static str>,
     /// Adds default values.
-    pub default: fn(&mut Value),
+    pub set_defaults: fn(&mut Value),
     /// Sets the initial values of a new object, even if the client sent others.
-    pub prepare: fn(&mut Value),
+    pub prepare_for_create: fn(&mut Value),
     /// Restores fields that a client may not change in an update. The arguments are the new and the current object.
     pub restore_fields: fn(&mut Value, &Value),
     /// Translates a stored object to this row's version, if it is stored in another version.
@@ -130,19 +131,19 @@ pub(crate) struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    /// Default rules, on which each row is based.
-    pub const NONE: Self = Self {
+    /// The default rules. Each row overrides only the rules that differ.
+    pub const DEFAULT: Self = Self {
         custom: None,
         stored_as: None,
         no_effect_reason: None,
-        name: names::dns_subdomain,
-        generation: false,
-        status_on_create: false,
-        returns_deleted: false,
+        name_format: names::dns_subdomain,
+        has_generation: false,
+        allows_status_on_create: false,
+        returns_deleted_object: false,
         orphans_by_default: false,
-        pod_spec: None,
-        default: |_| {},
-        prepare: |_| {},
+        pod_spec_pointer: None,
+        set_defaults: |_| {},
+        prepare_for_create: |_| {},
         restore_fields: |_, _| {},
         translate_stored: None,
         validate: |_, _| {},
@@ -154,7 +155,7 @@ impl Rules<'_> {
 impl Row<'_> {
     /// `<plural>[.<group>]`: the resource's name in messages. It is also the prefix of its store keys, unless it shares
     /// its objects with another row.
-    pub fn prefix(&self) -> String {
+    pub fn qualified_plural(&self) -> String {
         if self.group.is_empty() {
             return self.plural.to_owned();
         }
@@ -164,7 +165,7 @@ impl Row<'_> {
     /// The prefix of its store keys.
     fn store_prefix(&self) -> String {
         let shared_prefix = self.rules.stored_as;
-        shared_prefix.map_or_else(|| self.prefix(), str::to_owned)
+        shared_prefix.map_or_else(|| self.qualified_plural(), str::to_owned)
     }
 
     /// The store key of one object.
@@ -182,8 +183,9 @@ impl Row<'_> {
         }
     }
 
-    /// The kind, or "" for a custom resource. Use it to choose steps by kind, because a custom resource may have the
-    /// name of a built-in kind: Knative has a `Service`, and Longhorn has a `Node`.
+    /// The kind, or "" for a custom resource. Code that treats a built-in kind specially must use this method and not
+    /// the field `kind`, because a custom resource may have the name of a built-in kind: Knative has a `Service`, and
+    /// Longhorn has a `Node`.
     pub fn built_in_kind(&self) -> &str {
         if self.rules.custom.is_some() {
             ""
@@ -224,7 +226,7 @@ impl Row<'_> {
         self.rules.translate_stored
     }
 
-    /// One of its subresources.
+    /// Finds a subresource by its name.
     pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
         self.subresources.iter().find(|sub| sub.name == name)
     }

@@ -1,6 +1,6 @@
 //! The registry row of RuntimeClasses. `plan/runtime_class.rs` applies a class to its pods.
 
-use super::{AGE, BASE_ROW, NAME, text};
+use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
@@ -12,9 +12,9 @@ pub(super) const KIND: Kind = Kind {
     plural: "runtimeclasses",
     singular: "runtimeclass",
     columns: &[
-        NAME,
-        text("Handler", "What a node must have to run its pods"),
-        AGE,
+        NAME_COLUMN,
+        text_column("Handler", "What a node must have to run its pods"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         vec![
@@ -25,15 +25,15 @@ pub(super) const KIND: Kind = Kind {
     },
     rules: Rules {
         validate: |object, causes| {
-            kept::required(object, causes);
+            kept::check_required(object, causes);
             if let Some(handler) = object["handler"].as_str().filter(|text| !text.is_empty()) {
                 check_name(causes, "handler", handler, names::dns_label);
             }
         },
         validate_update: |new, current, causes| {
-            kept::immutable(new, current, &["handler"], causes);
+            kept::check_immutable(new, current, &["handler"], causes);
         },
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };

@@ -1,9 +1,12 @@
-//! The registry row of Services: a stable name, address and ports for a changing set of pods.
+//! The registry row of Services. A Service provides a stable name, address and ports for a changing set of pods.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, field, proxy, status, text, wide};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, VERBS, proxy_subresource, selectable_field, status_subresource,
+    text_column, wide_column,
+};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
@@ -21,44 +24,47 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[proxy("ServiceProxyOptions"), status("", "Service")],
+    subresources: &[
+        proxy_subresource("ServiceProxyOptions"),
+        status_subresource("", "Service"),
+    ],
     columns: &[
-        NAME,
-        text("Type", "How it can be reached"),
-        text("Cluster-IP", "Its address within the cluster"),
-        text("External-IP", "Its addresses from outside"),
-        text("Port(s)", "Its ports, each with its port on the nodes"),
-        AGE,
-        wide("Selector", "Labels of its pods"),
+        NAME_COLUMN,
+        text_column("Type", "How it can be reached"),
+        text_column("Cluster-IP", "Its address within the cluster"),
+        text_column("External-IP", "Its addresses from outside"),
+        text_column("Port(s)", "Its ports, each with its port on the nodes"),
+        AGE_COLUMN,
+        wide_column("Selector", "Labels of its pods"),
     ],
     cells,
-    fields: &[
-        field("spec.clusterIP", &["/spec/clusterIP"]),
-        field("spec.type", &["/spec/type"]),
+    selectable_fields: &[
+        selectable_field("spec.clusterIP", &["/spec/clusterIP"]),
+        selectable_field("spec.type", &["/spec/type"]),
     ],
     rules: Rules {
-        name: names::dns_1035_label,
-        returns_deleted: true,
-        default: defaults::service::service,
-        prepare: |object| object["status"] = json!({"loadBalancer": {}}),
+        name_format: names::dns_1035_label,
+        returns_deleted_object: true,
+        set_defaults: defaults::service::service,
+        prepare_for_create: |object| object["status"] = json!({"loadBalancer": {}}),
         restore_fields: defaults::service::keep_allocated,
         validate: service::service,
         validate_update: service::service_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &object["spec"];
-    let address = spec["clusterIPs"][0].as_str();
+    let cluster_ip = spec["clusterIPs"][0].as_str();
     vec![
         name(object),
         text_or(&spec["type"], ""),
-        json!(address.or(spec["clusterIP"].as_str()).unwrap_or(NONE)),
+        json!(cluster_ip.or(spec["clusterIP"].as_str()).unwrap_or(NONE)),
         json!(external_ips(object)),
         json!(ports(spec)),
         age(object, now),
-        json!(selector(&spec["selector"])),
+        json!(selector_text(&spec["selector"])),
     ]
 }
 
@@ -74,35 +80,35 @@ fn external_ips(object: &Value) -> String {
     let ingress_ips = ingress.into_iter().flatten().filter(|_| is_load_balancer);
     let ingress_ips = ingress_ips
         .filter_map(|entry| non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"])));
-    let user_ips = spec["externalIPs"].as_array().into_iter().flatten();
-    let all: Vec<&str> = ingress_ips
-        .chain(user_ips.filter_map(Value::as_str))
+    let spec_ips = spec["externalIPs"].as_array().into_iter().flatten();
+    let all_ips: Vec<&str> = ingress_ips
+        .chain(spec_ips.filter_map(Value::as_str))
         .collect();
-    match (all.is_empty(), is_load_balancer) {
+    match (all_ips.is_empty(), is_load_balancer) {
         (true, true) => "<pending>".to_owned(),
         (true, false) => NONE.to_owned(),
-        _ => all.join(","),
+        _ => all_ips.join(","),
     }
 }
 
 /// Formats the ports, for example `80/TCP,443:30443/TCP`.
 fn ports(spec: &Value) -> String {
     let ports = spec["ports"].as_array().into_iter().flatten();
-    let port = |port: &Value| {
+    let port_text = |port: &Value| {
         let protocol = port["protocol"].as_str().unwrap_or_default();
         match port["nodePort"].as_i64().filter(|number| *number != 0) {
             Some(node_port) => format!("{}:{node_port}/{protocol}", port["port"]),
             None => format!("{}/{protocol}", port["port"]),
         }
     };
-    let ports: Vec<String> = ports.map(port).collect();
+    let ports: Vec<String> = ports.map(port_text).collect();
     if ports.is_empty() {
         return NONE.to_owned();
     }
     ports.join(",")
 }
 
-fn selector(selector: &Value) -> String {
+fn selector_text(selector: &Value) -> String {
     let labels = selector.as_object().into_iter().flatten();
     let label =
         |(key, value): (&String, &Value)| format!("{key}={}", value.as_str().unwrap_or_default());

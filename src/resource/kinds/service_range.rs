@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, field, status, text};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, selectable_field, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::request::names;
@@ -19,19 +19,23 @@ pub(super) const SERVICE_CIDR: Kind = Kind {
     categories: &[],
     namespaced: false,
     verbs: VERBS,
-    subresources: &[status("networking.k8s.io", "ServiceCIDR")],
-    columns: &[NAME, text("CIDRs", "Its ranges of addresses"), AGE],
+    subresources: &[status_subresource("networking.k8s.io", "ServiceCIDR")],
+    columns: &[
+        NAME_COLUMN,
+        text_column("CIDRs", "Its ranges of addresses"),
+        AGE_COLUMN,
+    ],
     cells: |object, now| {
         let ranges = object["spec"]["cidrs"].as_array().into_iter().flatten();
         let ranges: Vec<&str> = ranges.filter_map(Value::as_str).collect();
         vec![name(object), json!(ranges.join(",")), age(object, now)]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
+        has_generation: true,
         validate: service_range::service_cidr,
         validate_update: service_range::service_cidr_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -47,33 +51,40 @@ pub(super) const IP_ADDRESS: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
-        text("ParentRef", "The object that uses the address"),
-        AGE,
+        NAME_COLUMN,
+        text_column("ParentRef", "The object that uses the address"),
+        AGE_COLUMN,
     ],
-    cells: |object, now| vec![name(object), json!(parent(object)), age(object, now)],
-    fields: &[field("spec.parentRef.name", &["/spec/parentRef/name"])],
+    cells: |object, now| vec![name(object), json!(parent_text(object)), age(object, now)],
+    selectable_fields: &[selectable_field(
+        "spec.parentRef.name",
+        &["/spec/parentRef/name"],
+    )],
     rules: Rules {
-        name: names::ip_address,
-        generation: true,
+        name_format: names::ip_address,
+        has_generation: true,
         validate: service_range::ip_address,
         validate_update: service_range::ip_address_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 /// Formats `spec.parentRef`, for example `services/default/web`.
-fn parent(object: &Value) -> String {
+fn parent_text(object: &Value) -> String {
     let parent = &object["spec"]["parentRef"];
-    let text = |field: &str| parent[field].as_str().filter(|text| !text.is_empty());
-    let Some(resource) = text("resource") else {
+    let non_empty_field = |field: &str| parent[field].as_str().filter(|text| !text.is_empty());
+    let Some(resource) = non_empty_field("resource") else {
         return NONE.to_owned();
     };
-    let resource = match text("group") {
+    let resource = match non_empty_field("group") {
         Some(group) => format!("{resource}.{group}"),
         None => resource.to_owned(),
     };
-    let parts = [Some(resource.as_str()), text("namespace"), text("name")];
+    let parts = [
+        Some(resource.as_str()),
+        non_empty_field("namespace"),
+        non_empty_field("name"),
+    ];
     let parts: Vec<&str> = parts.into_iter().flatten().collect();
     parts.join("/")
 }
@@ -84,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_parent_is_shown_with_its_resource_and_namespace() {
-        let cell = |reference: Value| parent(&json!({"spec": {"parentRef": reference}}));
+        let cell = |reference: Value| parent_text(&json!({"spec": {"parentRef": reference}}));
         let service = json!({"group": "", "resource": "services", "namespace": "a", "name": "b"});
         assert_eq!(cell(service), "services/a/b");
         let other = json!({"group": "example.com", "resource": "things", "name": "b"});

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::workload::{containers, number};
-use super::{AGE, NAME, SCALE, VERBS, status, text, wide};
+use super::workload::{integer_or_zero, join_container_field};
+use super::{AGE_COLUMN, NAME_COLUMN, SCALE, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
@@ -20,34 +20,34 @@ pub(super) const KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[SCALE, status("apps", "StatefulSet")],
+    subresources: &[SCALE, status_subresource("apps", "StatefulSet")],
     columns: &[
-        NAME,
-        text("Ready", "Ready pods / wanted pods"),
-        AGE,
-        wide("Containers", "Names of the template's containers"),
-        wide("Images", "Images of the template's containers"),
+        NAME_COLUMN,
+        text_column("Ready", "Ready pods / wanted pods"),
+        AGE_COLUMN,
+        wide_column("Containers", "Names of the template's containers"),
+        wide_column("Images", "Images of the template's containers"),
     ],
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        pod_spec: Some("/spec/template/spec"),
-        default: defaults::stateful_set,
+        has_generation: true,
+        pod_spec_pointer: Some("/spec/template/spec"),
+        set_defaults: defaults::stateful_set,
         validate: workload::stateful_set,
         validate_update: workload::stateful_set_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
-    let ready = number(&object["status"]["readyReplicas"]);
-    let desired = number(&object["spec"]["replicas"]);
+    let ready = integer_or_zero(&object["status"]["readyReplicas"]);
+    let desired = integer_or_zero(&object["spec"]["replicas"]);
     vec![
         name(object),
         json!(format!("{ready}/{desired}")),
         age(object, now),
-        json!(containers(object, "name")),
-        json!(containers(object, "image")),
+        json!(join_container_field(object, "name")),
+        json!(join_container_field(object, "image")),
     ]
 }

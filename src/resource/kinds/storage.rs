@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, Column, NAME, VERBS, status, text, wide};
+use super::{AGE_COLUMN, Column, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::cache::storage::{IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA};
 use crate::resource::defaults::storage as defaults;
 use crate::resource::kinds::row::{Kind, Rules};
@@ -12,10 +12,12 @@ use crate::resource::validate::storage;
 
 const UNSET: &str = "<unset>";
 
-const ACCESS_MODES: Column = text("Access Modes", "Who may mount it at the same time");
-const CLASS: Column = text("StorageClass", "Its class");
-const ATTRIBUTES: Column = text("VolumeAttributesClass", "Its class of attributes");
-const MODE: Column = wide("VolumeMode", "File system or block device");
+const ACCESS_MODES_COLUMN: Column =
+    text_column("Access Modes", "Who may mount it at the same time");
+const CLASS_COLUMN: Column = text_column("StorageClass", "Its class");
+const ATTRIBUTES_CLASS_COLUMN: Column =
+    text_column("VolumeAttributesClass", "Its class of attributes");
+const VOLUME_MODE_COLUMN: Column = wide_column("VolumeMode", "File system or block device");
 
 pub(super) const PERSISTENT_VOLUME: Kind = Kind {
     group: "",
@@ -27,29 +29,29 @@ pub(super) const PERSISTENT_VOLUME: Kind = Kind {
     categories: &[],
     namespaced: false,
     verbs: VERBS,
-    subresources: &[status("", "PersistentVolume")],
+    subresources: &[status_subresource("", "PersistentVolume")],
     columns: &[
-        NAME,
-        text("Capacity", "Its size"),
-        ACCESS_MODES,
-        text("Reclaim Policy", "What happens after its claim is deleted"),
-        text("Status", "Available, Bound, Released or Failed"),
-        text("Claim", "The claim that it belongs to"),
-        CLASS,
-        ATTRIBUTES,
-        text("Reason", "Why it failed"),
-        AGE,
-        MODE,
+        NAME_COLUMN,
+        text_column("Capacity", "Its size"),
+        ACCESS_MODES_COLUMN,
+        text_column("Reclaim Policy", "What happens after its claim is deleted"),
+        text_column("Status", "Available, Bound, Released or Failed"),
+        text_column("Claim", "The claim that it belongs to"),
+        CLASS_COLUMN,
+        ATTRIBUTES_CLASS_COLUMN,
+        text_column("Reason", "Why it failed"),
+        AGE_COLUMN,
+        VOLUME_MODE_COLUMN,
     ],
     cells: volume_cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        returns_deleted: true,
-        default: defaults::volume,
-        prepare: defaults::new_volume,
+        returns_deleted_object: true,
+        set_defaults: defaults::volume,
+        prepare_for_create: defaults::prepare_new_volume,
         validate: storage::volume,
         validate_update: storage::volume_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -63,27 +65,27 @@ pub(super) const PERSISTENT_VOLUME_CLAIM: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: VERBS,
-    subresources: &[status("", "PersistentVolumeClaim")],
+    subresources: &[status_subresource("", "PersistentVolumeClaim")],
     columns: &[
-        NAME,
-        text("Status", "Pending, Bound or Lost"),
-        text("Volume", "The volume that belongs to it"),
-        text("Capacity", "The volume's size"),
-        ACCESS_MODES,
-        CLASS,
-        ATTRIBUTES,
-        AGE,
-        MODE,
+        NAME_COLUMN,
+        text_column("Status", "Pending, Bound or Lost"),
+        text_column("Volume", "The volume that belongs to it"),
+        text_column("Capacity", "The volume's size"),
+        ACCESS_MODES_COLUMN,
+        CLASS_COLUMN,
+        ATTRIBUTES_CLASS_COLUMN,
+        AGE_COLUMN,
+        VOLUME_MODE_COLUMN,
     ],
     cells: claim_cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        returns_deleted: true,
-        default: defaults::claim,
-        prepare: defaults::new_claim,
+        returns_deleted_object: true,
+        set_defaults: defaults::claim,
+        prepare_for_create: defaults::prepare_new_claim,
         validate: storage::claim,
         validate_update: storage::claim_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -99,18 +101,18 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
     verbs: VERBS,
     subresources: &[],
     columns: &[
-        NAME,
-        text("Provisioner", "Who makes its volumes"),
-        text(
+        NAME_COLUMN,
+        text_column("Provisioner", "Who makes its volumes"),
+        text_column(
             "ReclaimPolicy",
             "What happens to a volume after its claim is deleted",
         ),
-        text("VolumeBindingMode", "When a claim gets its volume"),
+        text_column("VolumeBindingMode", "When a claim gets its volume"),
         Column {
             type_: "boolean",
-            ..text("AllowVolumeExpansion", "Whether a claim may grow")
+            ..text_column("AllowVolumeExpansion", "Whether a claim may grow")
         },
-        AGE,
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let mut display_name = object["metadata"]["name"]
@@ -129,13 +131,13 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
             age(object, now),
         ]
     },
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        returns_deleted: true,
-        default: defaults::class,
+        returns_deleted_object: true,
+        set_defaults: defaults::class,
         validate: storage::class,
         validate_update: storage::class_update,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -212,11 +214,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_as_kubectl_shows_them() {
+    fn claims_and_volumes_have_the_same_cells_as_in_kubernetes() {
         let now: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
-        let created = "2026-01-01T00:00:00Z";
+        let creation_time = "2026-01-01T00:00:00Z";
         let claim = json!({
-            "metadata": {"name": "data", "creationTimestamp": created},
+            "metadata": {"name": "data", "creationTimestamp": creation_time},
             "spec": {"volumeName": "pvc-1", "storageClassName": "local-path", "volumeMode": "Filesystem"},
             "status": {"phase": "Bound", "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]},
         });
@@ -235,7 +237,7 @@ mod tests {
             ])
         );
         let volume = json!({
-            "metadata": {"name": "pvc-1", "creationTimestamp": created, "deletionTimestamp": created},
+            "metadata": {"name": "pvc-1", "creationTimestamp": creation_time, "deletionTimestamp": creation_time},
             "spec": {
                 "capacity": {"storage": "1Gi"},
                 "accessModes": ["ReadWriteMany", "ReadWriteOnce"],

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, BASE_ROW, Column, NAME, status, text};
+use super::{AGE_COLUMN, BASE_ROW, Column, NAME_COLUMN, status_subresource, text_column};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
@@ -14,15 +14,15 @@ const GROUP: &str = "storage.k8s.io";
 const MIGRATION_GROUP: &str = "storagemigration.k8s.io";
 const UNSET: &str = "<unset>";
 
-/// The fields that these rows share.
+/// The base of the rows of the group `storage.k8s.io` in this file.
 const STORAGE_ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
-        returns_deleted: true,
+        returns_deleted_object: true,
         no_effect_reason: Some(
             "Kagero only keeps it: nothing acts on it unless a storage driver does",
         ),
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
@@ -32,30 +32,31 @@ pub(super) const CSI_DRIVER: Kind = Kind {
     plural: "csidrivers",
     singular: "csidriver",
     columns: &[
-        NAME,
+        NAME_COLUMN,
         bool_column(
             "AttachRequired",
             "Whether its volumes are attached to nodes",
         ),
         bool_column("PodInfoOnMount", "Whether it gets pod details on mount"),
         bool_column("StorageCapacity", "Whether it reports its capacity"),
-        text("TokenRequests", "Audiences of the pod tokens that it needs"),
+        text_column("TokenRequests", "Audiences of the pod tokens that it needs"),
         bool_column(
             "RequiresRepublish",
             "Whether mounts are repeated periodically",
         ),
-        text("Modes", "Volume lifecycle modes that it supports"),
-        AGE,
+        text_column("Modes", "Volume lifecycle modes that it supports"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
+        // Joins a list of strings. If the items are objects, `field` names the string to take from each item.
         let join_texts = |list: &Value, field: Option<&str>| {
             let items = list.as_array().into_iter().flatten();
             let items = items.map(|item| field.map_or(item, |field| &item[field]));
             let items: Vec<&str> = items.filter_map(Value::as_str).collect();
             items.join(",")
         };
-        let tokens = match &spec["tokenRequests"] {
+        let token_audiences = match &spec["tokenRequests"] {
             Value::Null => UNSET.to_owned(),
             requests => join_texts(requests, Some("audience")),
         };
@@ -64,16 +65,16 @@ pub(super) const CSI_DRIVER: Kind = Kind {
             json!(spec["attachRequired"] == true),
             json!(spec["podInfoOnMount"] == true),
             json!(spec["storageCapacity"] == true),
-            json!(tokens),
+            json!(token_audiences),
             json!(spec["requiresRepublish"] == true),
             json!(join_texts(&spec["volumeLifecycleModes"], None)),
             age(object, now),
         ]
     },
     rules: Rules {
-        // The name is used in labels, like a node's name.
-        name: names::node_name,
-        default: |object| {
+        // A driver's name is used in labels, so it must follow the same rules as a node's name.
+        name_format: names::node_name,
+        set_defaults: |object| {
             let spec = ensure_object(object, "spec");
             set_default(spec, "attachRequired", true);
             set_default(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
@@ -97,16 +98,16 @@ pub(super) const CSI_NODE: Kind = Kind {
     plural: "csinodes",
     singular: "csinode",
     columns: &[
-        NAME,
+        NAME_COLUMN,
         Column {
             type_: "integer",
-            ..text("Drivers", "How many drivers the node has")
+            ..text_column("Drivers", "How many drivers the node has")
         },
-        AGE,
+        AGE_COLUMN,
     ],
     cells: |object, now| {
-        let drivers = object["spec"]["drivers"].as_array().map_or(0, Vec::len);
-        vec![name(object), json!(drivers), age(object, now)]
+        let driver_count = object["spec"]["drivers"].as_array().map_or(0, Vec::len);
+        vec![name(object), json!(driver_count), age(object, now)]
     },
     ..STORAGE_ROW
 };
@@ -117,9 +118,9 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
     singular: "csistoragecapacity",
     namespaced: true,
     columns: &[
-        NAME,
-        text("StorageClassName", "The class that has this capacity"),
-        text("Capacity", "The available capacity"),
+        NAME_COLUMN,
+        text_column("StorageClassName", "The class that has this capacity"),
+        text_column("Capacity", "The available capacity"),
     ],
     cells: |object, _| {
         let class = text_or(&object["storageClassName"], "");
@@ -143,14 +144,14 @@ pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
     kind: "VolumeAttachment",
     plural: "volumeattachments",
     singular: "volumeattachment",
-    subresources: &[status(GROUP, "VolumeAttachment")],
+    subresources: &[status_subresource(GROUP, "VolumeAttachment")],
     columns: &[
-        NAME,
-        text("Attacher", "The driver that attaches it"),
-        text("PV", "The volume"),
-        text("Node", "The node to attach the volume to"),
+        NAME_COLUMN,
+        text_column("Attacher", "The driver that attaches it"),
+        text_column("PV", "The volume"),
+        text_column("Node", "The node to attach the volume to"),
         bool_column("Attached", "Whether the volume is attached"),
-        AGE,
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -164,7 +165,7 @@ pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
         ]
     },
     rules: Rules {
-        prepare: |object| object["status"] = json!({"attached": false}),
+        prepare_for_create: |object| object["status"] = json!({"attached": false}),
         validate: storage::attachment,
         validate_update: |new, current, causes| {
             if new["spec"] != current["spec"] {
@@ -182,18 +183,18 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
     singular: "volumeattributesclass",
     short_names: &["vac"],
     columns: &[
-        NAME,
-        text("DriverName", "The driver that the class is for"),
-        AGE,
+        NAME_COLUMN,
+        text_column("DriverName", "The driver that the class is for"),
+        AGE_COLUMN,
     ],
     cells: |object, now| {
         let driver = text_or(&object["driverName"], "");
         vec![name(object), driver, age(object, now)]
     },
     rules: Rules {
-        validate: kept::required,
+        validate: kept::check_required,
         validate_update: |new, current, causes| {
-            kept::immutable(new, current, &["driverName", "parameters"], causes);
+            kept::check_immutable(new, current, &["driverName", "parameters"], causes);
         },
         ..STORAGE_ROW.rules
     },
@@ -205,25 +206,28 @@ pub(super) const STORAGE_VERSION_MIGRATION: Kind = Kind {
     kind: "StorageVersionMigration",
     plural: "storageversionmigrations",
     singular: "storageversionmigration",
-    subresources: &[status(MIGRATION_GROUP, "StorageVersionMigration")],
+    subresources: &[status_subresource(
+        MIGRATION_GROUP,
+        "StorageVersionMigration",
+    )],
     rules: Rules {
-        generation: true,
+        has_generation: true,
         no_effect_reason: Some(
             "Kagero only keeps it: an object gets the storage version when it is next written",
         ),
-        validate: kept::required,
+        validate: kept::check_required,
         validate_update: |new, current, causes| {
-            kept::immutable(new, current, &["spec"], causes);
+            kept::check_immutable(new, current, &["spec"], causes);
         },
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
     ..BASE_ROW
 };
 
-/// A column that is true or false.
+/// A column whose cells are true or false.
 const fn bool_column(name: &'static str, description: &'static str) -> Column {
     Column {
         type_: "boolean",
-        ..text(name, description)
+        ..text_column(name, description)
     }
 }

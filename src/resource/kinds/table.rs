@@ -1,6 +1,6 @@
 //! Makes the table rows that `kubectl get` prints, from a kind's columns.
 //!
-//! Makes one row at a time, because a watch sends single rows. The `http` module writes the list around them.
+//! Makes one row at a time, because a watch sends single rows. The `http` module wraps the rows in a `Table` object.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -12,7 +12,7 @@ pub(super) use crate::resource::request::time::since;
 /// The text of an empty cell.
 pub(super) const NONE: &str = "<none>";
 
-/// What a row contains in addition to its cells (`?includeObject=`).
+/// What a table row contains in addition to its cells (`?includeObject=`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IncludeObject {
     /// Nothing.
@@ -25,7 +25,7 @@ pub enum IncludeObject {
 }
 
 impl IncludeObject {
-    /// Parses the query parameter; "" is the default.
+    /// Parses the query parameter; an empty text means `Metadata`.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "" | "Metadata" => Some(Self::Metadata),
@@ -65,12 +65,12 @@ pub fn row(kind: &Row<'_>, object: &Value, now: Timestamp, include: IncludeObjec
     match include {
         IncludeObject::None => {}
         IncludeObject::Metadata => {
-            let partial = json!({
+            let partial_object = json!({
                 "kind": "PartialObjectMetadata",
                 "apiVersion": "meta.k8s.io/v1",
                 "metadata": object["metadata"],
             });
-            row.insert("object".into(), partial);
+            row.insert("object".into(), partial_object);
         }
         IncludeObject::Object => {
             row.insert("object".into(), object.clone());
@@ -89,7 +89,7 @@ pub(super) fn age(object: &Value, now: Timestamp) -> Value {
     since(&object["metadata"]["creationTimestamp"], now).into()
 }
 
-/// A text, or `fallback` if it is empty.
+/// A cell with the string `value`, or with `fallback` if the string is missing or empty.
 pub(super) fn text_or(value: &Value, fallback: &str) -> Value {
     match value.as_str() {
         Some(text) if !text.is_empty() => text.into(),
@@ -104,9 +104,14 @@ mod tests {
 
     #[test]
     fn every_kind_has_as_many_cells_as_columns() {
-        let bare = json!({"metadata": {"name": "x"}});
+        let minimal_object = json!({"metadata": {"name": "x"}});
         for kind in kinds() {
-            let row = row(kind, &bare, Timestamp::UNIX_EPOCH, IncludeObject::None);
+            let row = row(
+                kind,
+                &minimal_object,
+                Timestamp::UNIX_EPOCH,
+                IncludeObject::None,
+            );
             let cells = row["cells"].as_array().unwrap();
             assert_eq!(cells.len(), kind.columns.len(), "{}", kind.kind);
             assert!(row.get("object").is_none());
@@ -165,7 +170,7 @@ mod tests {
     }
 
     /// Metadata of an object created a day ago.
-    fn meta() -> Value {
+    fn day_old_metadata() -> Value {
         json!({"name": "x", "creationTimestamp": "2026-01-01T00:00:00Z"})
     }
 
@@ -174,7 +179,7 @@ mod tests {
         let template = json!({"spec": {"containers": [{"name": "a", "image": "i:1"}, {"name": "b", "image": "j"}]}});
         let selector = json!({"matchLabels": {"app": "x"}, "matchExpressions": [
             {"key": "t", "operator": "In", "values": ["a", "b"]}, {"key": "g", "operator": "DoesNotExist"}]});
-        let deployment = json!({"metadata": meta(),
+        let deployment = json!({"metadata": day_old_metadata(),
             "spec": {"replicas": 3, "template": template, "selector": selector},
             "status": {"readyReplicas": 1, "updatedReplicas": 2, "availableReplicas": 1}});
         let row = cells("apps", "deployments", &deployment);
@@ -191,9 +196,9 @@ mod tests {
                 "app=x,t in (a,b),!g"
             ])
         );
-        let set = json!({"metadata": meta(), "spec": {"replicas": 3, "template": template, "selector": {}},
+        let replica_set = json!({"metadata": day_old_metadata(), "spec": {"replicas": 3, "template": template, "selector": {}},
             "status": {"replicas": 2, "readyReplicas": 1}});
-        let row = cells("apps", "replicasets", &set);
+        let row = cells("apps", "replicasets", &replica_set);
         assert_eq!(
             Value::from(row),
             json!(["x", 3, 2, 1, "24h", "a,b", "i:1,j", "<none>"])
@@ -203,7 +208,7 @@ mod tests {
     #[test]
     fn nodes_show_readiness_roles_and_machine() {
         let mut node = json!({
-            "metadata": meta(),
+            "metadata": day_old_metadata(),
             "spec": {"unschedulable": true},
             "status": {"conditions": [{"type": "Ready", "status": "True"}],
                 "addresses": [{"type": "InternalIP", "address": "fd00::1"}],
@@ -230,7 +235,7 @@ mod tests {
 
     #[test]
     fn events_show_time_object_and_reason() {
-        let event = json!({"metadata": meta(), "type": "Warning", "reason": "BackOff", "message": "again\n", "count": 4,
+        let event = json!({"metadata": day_old_metadata(), "type": "Warning", "reason": "BackOff", "message": "again\n", "count": 4,
             "involvedObject": {"kind": "Pod", "name": "p", "fieldPath": "spec.containers{c}"},
             "firstTimestamp": "2026-01-01T23:00:00Z", "lastTimestamp": "2026-01-01T23:59:50Z",
             "source": {"component": "agent", "host": "n1"}});
@@ -251,7 +256,7 @@ mod tests {
 
     #[test]
     fn simple_kinds_show_a_summary_of_their_contents() {
-        let table = [
+        let cases = [
             (
                 "",
                 "namespaces",
@@ -278,8 +283,8 @@ mod tests {
                 json!(["x", "n1", "24h"]),
             ),
         ];
-        for (group, plural, mut object, expected) in table {
-            object["metadata"] = meta();
+        for (group, plural, mut object, expected) in cases {
+            object["metadata"] = day_old_metadata();
             assert_eq!(
                 Value::from(cells(group, plural, &object)),
                 expected,
@@ -292,7 +297,7 @@ mod tests {
     fn a_row_includes_the_requested_part_of_the_object() {
         let kind = find("", "v1", "configmaps").unwrap();
         let object = json!({"kind": "ConfigMap", "metadata": {"name": "c", "resourceVersion": "4"}, "data": {}});
-        let row_with = |text| {
+        let row_including = |text| {
             row(
                 kind,
                 &object,
@@ -300,13 +305,13 @@ mod tests {
                 IncludeObject::parse(text).unwrap(),
             )
         };
-        assert_eq!(row_with("")["object"]["kind"], "PartialObjectMetadata");
+        assert_eq!(row_including("")["object"]["kind"], "PartialObjectMetadata");
         assert_eq!(
-            row_with("Metadata")["object"]["metadata"]["resourceVersion"],
+            row_including("Metadata")["object"]["metadata"]["resourceVersion"],
             "4"
         );
-        assert!(row_with("Metadata")["object"].get("data").is_none());
-        assert_eq!(row_with("Object")["object"], object);
+        assert!(row_including("Metadata")["object"].get("data").is_none());
+        assert_eq!(row_including("Object")["object"], object);
         assert_eq!(IncludeObject::parse("All"), None);
     }
 }

@@ -1,11 +1,12 @@
 //! The rows of resources that are served but never stored: the reviews (authentication and authorization queries), and
-//! two legacy resources.
+//! the legacy resources Binding and ComponentStatus.
 
 use super::row::{Kind, Rules};
 use super::table::{name, text_or};
-use super::{NAME, text};
+use super::{NAME_COLUMN, text_column};
 
-const REVIEW: Kind = Kind {
+/// The base of all rows in this file. Its values are those of an authorization review.
+const BASE_UNSTORED_ROW: Kind = Kind {
     group: "authorization.k8s.io",
     version: "v1",
     kind: "",
@@ -18,25 +19,33 @@ const REVIEW: Kind = Kind {
     subresources: &[],
     columns: &[],
     cells: |_, _| Vec::new(),
-    fields: &[],
-    rules: Rules::NONE,
+    selectable_fields: &[],
+    rules: Rules::DEFAULT,
 };
 
 /// The row of an authorization review.
-const fn authorization(kind: &'static str, plural: &'static str, singular: &'static str) -> Kind {
+const fn authorization_review(
+    kind: &'static str,
+    plural: &'static str,
+    singular: &'static str,
+) -> Kind {
     Kind {
         kind,
         plural,
         singular,
-        ..REVIEW
+        ..BASE_UNSTORED_ROW
     }
 }
 
 /// The row of an authentication review.
-const fn authentication(kind: &'static str, plural: &'static str, singular: &'static str) -> Kind {
+const fn authentication_review(
+    kind: &'static str,
+    plural: &'static str,
+    singular: &'static str,
+) -> Kind {
     Kind {
         group: "authentication.k8s.io",
-        ..authorization(kind, plural, singular)
+        ..authorization_review(kind, plural, singular)
     }
 }
 
@@ -48,7 +57,7 @@ pub(super) static UNSTORED: &[Kind] = &[
         singular: "binding",
         group: "",
         namespaced: true,
-        ..REVIEW
+        ..BASE_UNSTORED_ROW
     },
     Kind {
         kind: "ComponentStatus",
@@ -58,9 +67,9 @@ pub(super) static UNSTORED: &[Kind] = &[
         short_names: &["cs"],
         verbs: &["get", "list"],
         columns: &[
-            NAME,
-            text("Status", "Whether the component is healthy"),
-            text("Message", "Why the component is unhealthy"),
+            NAME_COLUMN,
+            text_column("Status", "Whether the component is healthy"),
+            text_column("Message", "Why the component is unhealthy"),
         ],
         cells: |object, _| {
             let condition = &object["conditions"][0];
@@ -75,33 +84,33 @@ pub(super) static UNSTORED: &[Kind] = &[
                 text_or(&condition["message"], ""),
             ]
         },
-        ..REVIEW
+        ..BASE_UNSTORED_ROW
     },
-    authentication(
+    authentication_review(
         "SelfSubjectReview",
         "selfsubjectreviews",
         "selfsubjectreview",
     ),
-    authentication("TokenReview", "tokenreviews", "tokenreview"),
+    authentication_review("TokenReview", "tokenreviews", "tokenreview"),
     Kind {
         namespaced: true,
-        ..authorization(
+        ..authorization_review(
             "LocalSubjectAccessReview",
             "localsubjectaccessreviews",
             "localsubjectaccessreview",
         )
     },
-    authorization(
+    authorization_review(
         "SelfSubjectAccessReview",
         "selfsubjectaccessreviews",
         "selfsubjectaccessreview",
     ),
-    authorization(
+    authorization_review(
         "SelfSubjectRulesReview",
         "selfsubjectrulesreviews",
         "selfsubjectrulesreview",
     ),
-    authorization(
+    authorization_review(
         "SubjectAccessReview",
         "subjectaccessreviews",
         "subjectaccessreview",

@@ -1,17 +1,21 @@
-//! The registry rows of admission webhook configurations. The code that runs webhooks is in `webhook` and
+//! The registry rows of admission webhook configurations. The code that runs webhooks is in `resource/webhook.rs` and
 //! `plan/webhooks.rs`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, VERBS, count};
+use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column};
 use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{ensure_object, items, set_default};
+use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 use crate::resource::validate::webhook;
 use crate::resource::webhook::GROUP;
 
-const COLUMNS: &[Column] = &[NAME, count("Webhooks", "How many webhooks it has"), AGE];
+const COLUMNS: &[Column] = &[
+    NAME_COLUMN,
+    integer_column("Webhooks", "How many webhooks it has"),
+    AGE_COLUMN,
+];
 
 pub(super) const MUTATING: Kind = Kind {
     group: GROUP,
@@ -26,17 +30,17 @@ pub(super) const MUTATING: Kind = Kind {
     subresources: &[],
     columns: COLUMNS,
     cells,
-    fields: &[],
+    selectable_fields: &[],
     rules: Rules {
-        generation: true,
-        default: |object| {
-            apply_defaults(object);
-            for hook in items(object, "webhooks") {
+        has_generation: true,
+        set_defaults: |object| {
+            set_common_defaults(object);
+            for hook in items_mut(object, "webhooks") {
                 set_default(hook, "reinvocationPolicy", "Never");
             }
         },
         validate: webhook::configuration,
-        ..Rules::NONE
+        ..Rules::DEFAULT
     },
 };
 
@@ -45,26 +49,26 @@ pub(super) const VALIDATING: Kind = Kind {
     plural: "validatingwebhookconfigurations",
     singular: "validatingwebhookconfiguration",
     rules: Rules {
-        default: apply_defaults,
+        set_defaults: set_common_defaults,
         ..MUTATING.rules
     },
     ..MUTATING
 };
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
-    let hooks = object["webhooks"].as_array().map_or(0, Vec::len);
-    vec![name(object), json!(hooks), age(object, now)]
+    let hook_count = object["webhooks"].as_array().map_or(0, Vec::len);
+    vec![name(object), json!(hook_count), age(object, now)]
 }
 
-fn apply_defaults(object: &mut Value) {
-    for hook in items(object, "webhooks") {
+fn set_common_defaults(object: &mut Value) {
+    for hook in items_mut(object, "webhooks") {
         set_default(hook, "failurePolicy", "Fail");
         set_default(hook, "matchPolicy", "Equivalent");
         set_default(hook, "timeoutSeconds", 10);
         for selector in ["namespaceSelector", "objectSelector"] {
             ensure_object(hook, selector);
         }
-        for rule in items(hook, "rules") {
+        for rule in items_mut(hook, "rules") {
             set_default(rule, "scope", "*");
         }
         let service = hook.pointer_mut("/clientConfig/service");

@@ -1,17 +1,17 @@
-//! Table cells that Deployments and ReplicaSets share.
+//! Helpers for the table cells of workloads, such as Deployments, ReplicaSets and Jobs.
 
 use serde_json::Value;
 
 use crate::resource::kinds::table::NONE;
 use crate::resource::selector;
 
-/// The `name` or `image` of each container, joined by commas.
-pub(super) fn containers(object: &Value, field: &str) -> String {
-    template_containers(&object["spec"]["template"], field)
+/// Joins one field (`name` or `image`) of all containers in a workload's pod template, with commas.
+pub(super) fn join_container_field(object: &Value, field: &str) -> String {
+    join_template_container_field(&object["spec"]["template"], field)
 }
 
-/// Like [`containers`], but takes the pod template itself.
-pub(super) fn template_containers(template: &Value, field: &str) -> String {
+/// Like [`join_container_field`], but takes the pod template itself.
+pub(super) fn join_template_container_field(template: &Value, field: &str) -> String {
     let containers = template["spec"]["containers"].as_array();
     let texts = containers.into_iter().flatten();
     let texts: Vec<&str> = texts.filter_map(|c| c[field].as_str()).collect();
@@ -19,15 +19,15 @@ pub(super) fn template_containers(template: &Value, field: &str) -> String {
 }
 
 /// The label selector as kubectl prints it; `<none>` if it is empty.
-pub(super) fn selector(object: &Value) -> String {
-    let text = selector::text(&object["spec"]["selector"]);
+pub(super) fn selector_text(object: &Value) -> String {
+    let text = selector::selector_text(&object["spec"]["selector"]);
     if text.is_empty() {
         return NONE.to_owned();
     }
     text
 }
 
-/// A number in the status or spec, 0 if it is absent.
-pub(super) fn number(value: &Value) -> i64 {
+/// Reads an integer field. A missing field counts as 0.
+pub(super) fn integer_or_zero(value: &Value) -> i64 {
     value.as_i64().unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! Negative indexes in JSON patches: in Kubernetes `-1` is a list's last element, `-2` the one before it.
+//! Negative indexes in JSON patches: in Kubernetes, `-1` is a list's last element, and `-2` is the element before it.
 //!
 //! RFC 6902 has no negative indexes, and the crate `json_patch` does not support them. So this module replaces each
 //! negative index by a positive index before the operation is applied.
@@ -14,6 +14,7 @@ pub(super) fn resolve(document: &Value, operation: &mut PatchOperation) {
             *path = with_positive_indexes(document, path, is_insert);
         }
     };
+    // The second argument of `resolve_path` is true for a path at which an element is inserted.
     match operation {
         PatchOperation::Add(add) => resolve_path(&mut add.path, true),
         PatchOperation::Copy(copy) => {
@@ -21,7 +22,7 @@ pub(super) fn resolve(document: &Value, operation: &mut PatchOperation) {
             resolve_path(&mut copy.path, true);
         }
         PatchOperation::Move(r#move) => {
-            // In a move within one list, the element is removed before it is inserted.
+            // In a move within one list, the element is removed before it is inserted. So the list does not grow.
             let is_same_list = r#move.from.parent() == r#move.path.parent();
             resolve_path(&mut r#move.from, false);
             resolve_path(&mut r#move.path, !is_same_list);
@@ -42,24 +43,24 @@ fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> P
     let mut value = Some(document);
     let mut tokens = Vec::new();
     for (position, token) in path.tokens().enumerate() {
-        let mut step = token.decoded().into_owned();
+        let mut segment = token.decoded().into_owned();
         if let Some(list) = value.and_then(Value::as_array) {
-            let from_end = step
+            let distance_from_end = segment
                 .strip_prefix('-')
-                .and_then(|from_end| from_end.parse().ok());
+                .and_then(|distance_from_end| distance_from_end.parse().ok());
             let length = list.len() + usize::from(is_insert && position == last_position);
-            let index = from_end
-                .filter(|from_end| *from_end > 0)
-                .and_then(|from_end| length.checked_sub(from_end));
+            let index = distance_from_end
+                .filter(|distance_from_end| *distance_from_end > 0)
+                .and_then(|distance_from_end| length.checked_sub(distance_from_end));
             if let Some(index) = index {
-                step = index.to_string();
+                segment = index.to_string();
             }
         }
         value = value.and_then(|value| match value {
-            Value::Array(items) => items.get(step.parse::<usize>().ok()?),
-            other => other.get(&step),
+            Value::Array(items) => items.get(segment.parse::<usize>().ok()?),
+            other => other.get(&segment),
         });
-        tokens.push(Token::new(step));
+        tokens.push(Token::new(segment));
     }
     PointerBuf::from_tokens(tokens)
 }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_before_the_first_is_refused_with_its_path() {
+    fn an_invalid_negative_index_is_refused_and_the_error_names_the_path() {
         for path in ["/a/-4", "/a/-0", "/a/-x", "/a/-99999999999999999999"] {
             let patch = json!([{"op": "replace", "path": path, "value": 1}]);
             let error = apply(&json!({"a": [1, 2, 3]}), &patch).unwrap_err();

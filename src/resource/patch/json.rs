@@ -1,4 +1,4 @@
-//! JSON patch (RFC 6902), with limits.
+//! Applies a JSON patch (RFC 6902), and limits the work that the patch may cause.
 //!
 //! Each operation is checked against the limits before it is applied. Checking afterwards would be too late: if a
 //! document is nested too deeply, even dropping the document overflows the stack.
@@ -8,8 +8,8 @@ use json_patch::{AddOperation, Patch, PatchErrorKind, PatchOperation};
 use serde_json::Value;
 
 use super::super::limits::{
-    DEPTH_MAX, PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_PLACED_VALUES_MAX,
-    PATCH_SHIFTED_ELEMENTS_MAX, truncated,
+    DEPTH_MAX, PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_SHIFTED_ELEMENTS_MAX,
+    PATCH_WRITTEN_VALUES_MAX, truncated,
 };
 use super::{PatchError, from_end};
 
@@ -63,7 +63,7 @@ fn allow_missing_field(document: &Value, operation: &mut PatchOperation) {
 struct Work {
     copied_bytes: usize,
     shifted_elements: usize,
-    placed_values: usize,
+    written_values: usize,
 }
 
 impl Work {
@@ -77,7 +77,7 @@ impl Work {
             PatchOperation::Remove(_) | PatchOperation::Test(_) => None,
         };
         let size = written_value.map(Size::of).unwrap_or_default();
-        self.placed_values += size.values;
+        self.written_values += size.values;
         self.shifted_elements += shifted_elements(document, operation);
         if matches!(operation, PatchOperation::Copy(_)) {
             self.copied_bytes += size.bytes;
@@ -87,7 +87,7 @@ impl Work {
                 "Too deep: may be in at most {DEPTH_MAX} lists and objects"
             ));
         }
-        for (used, limit, what) in [
+        for (used, limit, limit_description) in [
             (
                 self.copied_bytes,
                 PATCH_COPIED_BYTES_MAX,
@@ -99,13 +99,15 @@ impl Work {
                 "move in lists, in elements",
             ),
             (
-                self.placed_values,
-                PATCH_PLACED_VALUES_MAX,
+                self.written_values,
+                PATCH_WRITTEN_VALUES_MAX,
                 "add, move and copy in all, in values",
             ),
         ] {
             if used > limit {
-                return Err(format!("Too much: a JSON patch may {what}: {limit}"));
+                return Err(format!(
+                    "Too much: a JSON patch may {limit_description}: {limit}"
+                ));
             }
         }
         Ok(())
@@ -114,7 +116,7 @@ impl Work {
 
 /// An upper bound on the number of list elements whose position the operation changes.
 fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
-    let list_len = |path: &Pointer| {
+    let parent_list_len = |path: &Pointer| {
         let parent = path
             .parent()
             .and_then(|parent| parent.resolve(document).ok());
@@ -122,10 +124,12 @@ fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
     };
     match operation {
         PatchOperation::Add(add) if add.path.as_str().ends_with("/-") => 0,
-        PatchOperation::Add(add) => list_len(&add.path),
-        PatchOperation::Remove(remove) => list_len(&remove.path),
-        PatchOperation::Move(r#move) => list_len(&r#move.from) + list_len(&r#move.path),
-        PatchOperation::Copy(copy) => list_len(&copy.path),
+        PatchOperation::Add(add) => parent_list_len(&add.path),
+        PatchOperation::Remove(remove) => parent_list_len(&remove.path),
+        PatchOperation::Move(r#move) => {
+            parent_list_len(&r#move.from) + parent_list_len(&r#move.path)
+        }
+        PatchOperation::Copy(copy) => parent_list_len(&copy.path),
         PatchOperation::Replace(_) | PatchOperation::Test(_) => 0,
     }
 }
@@ -145,6 +149,7 @@ fn rejection_error(index: usize, operation: &PatchOperation, kind: &PatchErrorKi
 struct Size {
     /// Estimated size as JSON.
     bytes: usize,
+    /// The number of values, including all nested values.
     values: usize,
     /// Levels of lists and objects around the innermost value.
     depth: usize,
@@ -152,7 +157,7 @@ struct Size {
 
 impl Size {
     fn of(value: &Value) -> Self {
-        /// Bytes for a scalar, or for quotes and separators.
+        /// The estimated bytes of a number, a boolean or `null`, or of the quotes and separators of another value.
         const OVERHEAD_BYTES: usize = 8;
         let mut size = Self {
             bytes: OVERHEAD_BYTES,
@@ -171,10 +176,10 @@ impl Size {
         size
     }
 
-    fn add_child(&mut self, inner: Self) {
-        self.bytes += inner.bytes;
-        self.values += inner.values;
-        self.depth = self.depth.max(inner.depth + 1);
+    fn add_child(&mut self, child: Self) {
+        self.bytes += child.bytes;
+        self.values += child.values;
+        self.depth = self.depth.max(child.depth + 1);
     }
 }
 
@@ -199,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_test_rejects_the_whole_patch() {
+    fn a_failed_test_operation_rejects_the_whole_patch() {
         let patch = json!([{"op": "add", "path": "/b", "value": 1}, {"op": "test", "path": "/a", "value": 2}]);
         let error = apply(&json!({"a": 1}), &patch).unwrap_err();
         assert_eq!(
@@ -215,8 +220,11 @@ mod tests {
         let current = json!({"a": {}, "b": []});
         let patched = apply(&current, &replace("/a/new")).unwrap();
         assert_eq!(patched, json!({"a": {"new": 1}, "b": []}));
-        for missing in ["/c/new", "/b/0"] {
-            assert!(apply(&current, &replace(missing)).is_err(), "{missing}");
+        for missing_path in ["/c/new", "/b/0"] {
+            assert!(
+                apply(&current, &replace(missing_path)).is_err(),
+                "{missing_path}"
+            );
         }
         let copy = |from: &str| json!([{"op": "copy", "from": from, "path": "/a"}]);
         let patched = apply(&current, &copy("/a/none"));
@@ -235,13 +243,17 @@ mod tests {
     }
 
     #[test]
-    fn malformed_patch_is_400() {
-        for bad in [
+    fn a_malformed_patch_is_refused_with_400() {
+        for malformed_patch in [
             json!({"op": "add"}),
             json!([{"op": "frob", "path": "/a"}]),
             json!([{"op": "add", "path": "/a"}]),
         ] {
-            assert_eq!(apply(&json!({}), &bad).unwrap_err().code(), 400, "{bad}");
+            assert_eq!(
+                apply(&json!({}), &malformed_patch).unwrap_err().code(),
+                400,
+                "{malformed_patch}"
+            );
         }
     }
 

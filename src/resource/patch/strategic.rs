@@ -1,9 +1,9 @@
-//! Strategic merge patch: a merge patch that can merge lists, by the rules in the schema table.
+//! Strategic merge patch: a merge patch that can also merge lists. The built-in schema says how each list is merged.
 //!
 //! This module follows Kubernetes' design notes ("strategic merge patch", "preserve order in strategic merge patch").
 //! Where the notes say nothing, this module behaves like Kubernetes' API server.
 //!
-//! The elements of a list are matched by a field called the merge key, such as a container's `name`. If several
+//! The elements of a list are matched by a field called the merge key, such as a container's `list_name`. If several
 //! elements have the same value in that field, only the first is patched. So a patch cannot tell apart two container
 //! ports with the same number and different protocols.
 
@@ -17,7 +17,7 @@ use crate::resource::schema::{Field, Merge, Shape, Type};
 
 type Object = Map<String, Value>;
 
-const PATCH: &str = "$patch";
+const PATCH_DIRECTIVE: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList/";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder/";
@@ -30,8 +30,8 @@ pub(super) fn apply(ty: &Type, current: &Value, patch: &Value) -> Result<Value, 
         ));
     };
     let mut merged = merge_object(current.clone(), patch, Some(ty), &mut Vec::new())?;
-    // Keep the object's own kind, whatever the patch says. Ansible, for example, changes a Scale with patches of the
-    // kind Deployment.
+    // Keep the object's own kind, whatever the patch says. Ansible, for example, sends patches with `kind: Deployment`
+    // to a Deployment's `scale` subresource, whose kind is Scale.
     for field in ["apiVersion", "kind"] {
         if let (Some(Value::String(new)), Some(old)) = (merged.get_mut(field), current.get(field)) {
             old.as_str().unwrap_or_default().clone_into(new);
@@ -40,7 +40,7 @@ pub(super) fn apply(ty: &Type, current: &Value, patch: &Value) -> Result<Value, 
     Ok(Value::Object(merged))
 }
 
-/// Keys from the root to the merged value, for error messages.
+/// The field names from the root to the value that is being merged. Used in error messages.
 type Path = Vec<String>;
 
 /// The value of an object's `$patch` directive.
@@ -51,13 +51,16 @@ enum Directive {
 }
 
 fn directive_of(patch: &Object, path: &Path) -> Result<Directive, PatchError> {
-    match patch.get(PATCH).map(|value| value.as_str()) {
+    match patch.get(PATCH_DIRECTIVE).map(|value| value.as_str()) {
         None | Some(Some("merge")) => Ok(Directive::Merge),
         Some(Some("replace")) => Ok(Directive::Replace),
         Some(Some("delete")) => Ok(Directive::Delete),
         Some(_) => Err(bad_directive(
             path,
-            format!("unknown patch type found: {}", excerpt(&patch[PATCH])),
+            format!(
+                "unknown patch type found: {}",
+                excerpt(&patch[PATCH_DIRECTIVE])
+            ),
         )),
     }
 }
@@ -76,8 +79,8 @@ fn merge_object(
     retain_keys(&mut current, patch, path)?;
     let orders = element_orders(&current, patch, ty, path)?;
     for (key, value) in patch {
-        if let Some(name) = key.strip_prefix(DELETE_FROM_LIST) {
-            delete_from_list(&mut current, name, value, path)?;
+        if let Some(list_name) = key.strip_prefix(DELETE_FROM_LIST) {
+            delete_from_list(&mut current, list_name, value, path)?;
         }
     }
     for (key, value) in patch.iter().filter(|(key, _)| !is_directive(key)) {
@@ -87,7 +90,7 @@ fn merge_object(
         path.pop();
     }
     for order in orders {
-        order.enforce(&mut current, patch, path)?;
+        order.check_and_apply(&mut current, patch, path)?;
     }
     Ok(current)
 }
@@ -140,7 +143,7 @@ fn merge_list(
     let Some(key) = merge_key else {
         return Ok(merge_scalars(current, patch));
     };
-    let (mut elements_to_merge, mut deleted, mut should_replace) =
+    let (mut elements_to_merge, mut deleted_ids, mut should_replace) =
         (Vec::new(), BTreeSet::new(), false);
     for element in patch {
         let Value::Object(object) = element else {
@@ -153,9 +156,11 @@ fn merge_list(
         match directive_of(object, path)? {
             Directive::Replace => should_replace = true,
             Directive::Delete => {
-                deleted.insert(merge_id(element, key)?);
+                deleted_ids.insert(required_element_id(element, key)?);
             }
-            Directive::Merge => elements_to_merge.push((merge_id(element, key)?, object)),
+            Directive::Merge => {
+                elements_to_merge.push((required_element_id(element, key)?, object))
+            }
         }
     }
     if should_replace {
@@ -165,21 +170,21 @@ fn merge_list(
         return Ok(replacement_list(items.collect(), key));
     }
     let mut merged = current;
-    merged.retain(|old| !deleted.contains(&element_id(old, Some(key))));
+    merged.retain(|old| !deleted_ids.contains(&element_id(old, Some(key))));
     let mut client_order = BTreeMap::new();
     for (client_position, (id, _)) in elements_to_merge.iter().enumerate() {
         client_order.entry(id.clone()).or_insert(client_position);
     }
     let order = ElementOrder {
-        name: "",
+        list_name: "",
         merge_key: Some(key),
         client_order,
         server_order: first_positions(&merged, Some(key)),
     };
     let mut positions = order.server_order.clone();
-    let mut patch_count = BTreeMap::new();
+    let mut patch_counts = BTreeMap::new();
     for (id, object) in elements_to_merge {
-        let patch_count: &mut usize = patch_count.entry(id.clone()).or_default();
+        let patch_count: &mut usize = patch_counts.entry(id.clone()).or_default();
         *patch_count += 1;
         if *patch_count > PATCH_SAME_ELEMENT_MAX {
             return Err(PatchError::TooLarge(format!(
@@ -201,7 +206,7 @@ fn merge_list(
 /// Builds the new list for `$patch: replace`. Elements with the same key are moved next to each other, but not merged.
 fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
     let order = ElementOrder {
-        name: "",
+        list_name: "",
         merge_key: Some(key),
         client_order: BTreeMap::new(),
         server_order: first_positions(&items, Some(key)),
@@ -212,12 +217,12 @@ fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
 /// Merges a list of scalars as a set. As with objects, the patch's elements keep the patch's order.
 fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
     let order = ElementOrder {
-        name: "",
+        list_name: "",
         merge_key: None,
         client_order: first_positions(patch, None),
         server_order: first_positions(&current, None),
     };
-    let mut seen = ids(&current);
+    let mut seen = scalar_ids(&current);
     for value in patch {
         if seen.insert(element_id(value, None)) {
             current.push(value.clone());
@@ -236,7 +241,7 @@ fn element_id(item: &Value, merge_key: Option<&str>) -> Id {
 }
 
 /// Like [`element_id`], for an element of a patch, which must have the merge key.
-fn merge_id(element: &Value, key: &'static str) -> Result<Id, PatchError> {
+fn required_element_id(element: &Value, key: &'static str) -> Result<Id, PatchError> {
     match element.get(key) {
         Some(value) => Ok(value.to_string()),
         None => Err(PatchError::NoMergeKey {
@@ -246,7 +251,7 @@ fn merge_id(element: &Value, key: &'static str) -> Result<Id, PatchError> {
     }
 }
 
-fn ids(list: &[Value]) -> BTreeSet<Id> {
+fn scalar_ids(list: &[Value]) -> BTreeSet<Id> {
     list.iter().map(|item| element_id(item, None)).collect()
 }
 
@@ -269,10 +274,10 @@ fn retain_keys(current: &mut Object, patch: &Object, path: &Path) -> Result<(), 
     };
     let names = string_set(value)
         .ok_or_else(|| bad_directive(path, format!("{RETAIN_KEYS} is a list of field names")))?;
-    let unlisted = patch.iter().find(|(key, value)| {
+    let unlisted_field = patch.iter().find(|(key, value)| {
         !is_directive(key) && !value.is_null() && !names.contains(key.as_str())
     });
-    if let Some((key, _)) = unlisted {
+    if let Some((key, _)) = unlisted_field {
         return Err(bad_directive(
             path,
             format!("{RETAIN_KEYS} does not name {key:?}, which the patch sets"),
@@ -284,27 +289,29 @@ fn retain_keys(current: &mut Object, patch: &Object, path: &Path) -> Result<(), 
 
 fn delete_from_list(
     current: &mut Object,
-    name: &str,
+    list_name: &str,
     value: &Value,
     path: &Path,
 ) -> Result<(), PatchError> {
-    let Value::Array(deleted) = value else {
+    let Value::Array(values) = value else {
         return Err(bad_directive(
             path,
-            format!("{DELETE_FROM_LIST}{name} is a list"),
+            format!("{DELETE_FROM_LIST}{list_name} is a list"),
         ));
     };
-    let deleted = ids(deleted);
-    if let Some(Value::Array(list)) = current.get_mut(name) {
-        list.retain(|item| !deleted.contains(&element_id(item, None)));
+    let deleted_ids = scalar_ids(values);
+    if let Some(Value::Array(list)) = current.get_mut(list_name) {
+        list.retain(|item| !deleted_ids.contains(&element_id(item, None)));
     }
     Ok(())
 }
 
 /// The order of a merged list. The order comes from a `$setElementOrder` directive, or from the list in the patch.
-/// Elements that the client knows get the client's order. The other elements stay where they were.
+/// Elements that the client has listed get the client's order. The other elements keep their order from the stored list
+/// (the server's order).
 struct ElementOrder<'a> {
-    name: &'a str,
+    /// The field that holds the list; "" if the order does not come from a directive.
+    list_name: &'a str,
     merge_key: Option<&'static str>,
     /// Positions in the client's order.
     client_order: BTreeMap<Id, usize>,
@@ -312,6 +319,7 @@ struct ElementOrder<'a> {
     server_order: BTreeMap<Id, usize>,
 }
 
+/// Reads the `$setElementOrder` directives of one object in a patch.
 fn element_orders<'a>(
     current: &Object,
     patch: &'a Object,
@@ -320,18 +328,18 @@ fn element_orders<'a>(
 ) -> Result<Vec<ElementOrder<'a>>, PatchError> {
     let mut orders = Vec::new();
     for (key, value) in patch {
-        let Some(name) = key.strip_prefix(SET_ELEMENT_ORDER) else {
+        let Some(list_name) = key.strip_prefix(SET_ELEMENT_ORDER) else {
             continue;
         };
         let Value::Array(client_order) = value else {
             return Err(bad_directive(path, format!("{key} is a list")));
         };
         let merge_key = ty
-            .and_then(|ty| ty.field(name))
+            .and_then(|ty| ty.field(list_name))
             .and_then(|field| field.merge.key());
-        let server_order = current.get(name).and_then(Value::as_array);
+        let server_order = current.get(list_name).and_then(Value::as_array);
         orders.push(ElementOrder {
-            name,
+            list_name,
             merge_key,
             client_order: first_positions(client_order, merge_key),
             server_order: first_positions(server_order.map_or(&[], Vec::as_slice), merge_key),
@@ -353,55 +361,62 @@ impl ElementOrder<'_> {
             .copied()
     }
 
-    fn enforce(&self, current: &mut Object, patch: &Object, path: &Path) -> Result<(), PatchError> {
-        let list = |name: &str| patch.get(name).and_then(Value::as_array);
-        let order = list(&format!("{SET_ELEMENT_ORDER}{}", self.name));
+    /// Checks that the elements in the patch are in the order of the directive. Then sorts the merged list in
+    /// `current`.
+    fn check_and_apply(
+        &self,
+        current: &mut Object,
+        patch: &Object,
+        path: &Path,
+    ) -> Result<(), PatchError> {
+        let patch_list = |list_name: &str| patch.get(list_name).and_then(Value::as_array);
+        let order = patch_list(&format!("{SET_ELEMENT_ORDER}{}", self.list_name));
         let mut order = order.into_iter().flatten().peekable();
-        let mut elements = list(self.name).into_iter().flatten();
-        let in_order = order.peek().is_none()
+        let mut elements = patch_list(self.list_name).into_iter().flatten();
+        let is_in_order = order.peek().is_none()
             || elements.all(|element| {
                 let id = element_id(element, self.merge_key);
-                match element.get(PATCH) {
+                match element.get(PATCH_DIRECTIVE) {
                     None => order.any(|next| element_id(next, self.merge_key) == id),
                     Some(directive) if directive == "delete" => true,
                     // As in Kubernetes, a directive other than `delete` may not come after the last element of the order.
                     Some(_) => order.peek().is_some(),
                 }
             });
-        if !in_order {
+        if !is_in_order {
             let reason = format!(
                 "the order in the patch does not match {SET_ELEMENT_ORDER}{}",
-                self.name
+                self.list_name
             );
             return Err(bad_directive(path, reason));
         }
-        if let Some(Value::Array(list)) = current.get_mut(self.name) {
+        if let Some(Value::Array(list)) = current.get_mut(self.list_name) {
             *list = self.sort(std::mem::take(list));
         }
         Ok(())
     }
 
-    /// Sorts the list into the client's order. An element that the client does not know is placed before the first
-    /// known element that followed it in the server's list. Elements with the same key are grouped at the position of
+    /// Sorts the list into the client's order. An element that the client has not listed is placed before the first
+    /// listed element that followed it in the server's list. Elements with the same key are grouped at the position of
     /// the first element with that key.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
-        let (mut ordered, mut server_only): (Vec<_>, Vec<_>) = list
+        let (mut client_elements, mut server_only_elements): (Vec<_>, Vec<_>) = list
             .into_iter()
             .partition(|item| self.client_position(item).is_some());
-        ordered.sort_by_cached_key(|item| self.client_position(item));
-        server_only.sort_by_cached_key(|item| self.server_position(item));
-        let mut server_only = server_only.into_iter().peekable();
-        for item in ordered {
+        client_elements.sort_by_cached_key(|item| self.client_position(item));
+        server_only_elements.sort_by_cached_key(|item| self.server_position(item));
+        let mut server_only_elements = server_only_elements.into_iter().peekable();
+        for item in client_elements {
             let position = self.server_position(&item);
             while let Some(other) =
-                server_only.next_if(|other| self.server_position(other) < position)
+                server_only_elements.next_if(|other| self.server_position(other) < position)
             {
                 sorted.push(other);
             }
             sorted.push(item);
         }
-        sorted.extend(server_only);
+        sorted.extend(server_only_elements);
         sorted
     }
 }
@@ -411,7 +426,7 @@ fn string_set(value: &Value) -> Option<BTreeSet<&str>> {
 }
 
 fn is_directive(key: &str) -> bool {
-    key == PATCH
+    key == PATCH_DIRECTIVE
         || key == RETAIN_KEYS
         || key.starts_with(DELETE_FROM_LIST)
         || key.starts_with(SET_ELEMENT_ORDER)
@@ -422,7 +437,9 @@ fn without_directives(value: &Value) -> Value {
     match value {
         Value::Object(map) => Value::Object(object_without_directives(map)),
         Value::Array(items) => {
-            let kept = items.iter().filter(|item| item.get(PATCH).is_none());
+            let kept = items
+                .iter()
+                .filter(|item| item.get(PATCH_DIRECTIVE).is_none());
             Value::Array(kept.map(without_directives).collect())
         }
         other => other.clone(),

@@ -1,13 +1,14 @@
 //! Applies a new pod's ServiceAccount, like Kubernetes' admission. The pod gets the account's pull secrets, and a
-//! volume with a token, the API's CA certificate and the namespace, mounted where client libraries expect it.
+//! volume with a token, the API's CA certificate and the namespace. The volume is mounted where client libraries expect
+//! it.
 
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::resource::account_token::MOUNTED_TOKEN_SECONDS;
 use crate::resource::kinds::registry;
-use crate::resource::request::{Stamp, names};
-use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
+use crate::resource::request::{PlanInputs, names};
+use crate::resource::schema::json::{is_non_empty_list, items_mut, non_empty_str};
 
 /// The ConfigMap in each namespace that holds the CA certificate of the API server.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
@@ -19,7 +20,11 @@ const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME_PREFIX: &str = "kube-api-access-";
 
 /// Gives a new pod the pull secrets and the token volume of the pod's ServiceAccount.
-pub(super) fn apply_service_account(ctx: &Context<'_>, pod: &mut Value, stamp: &mut Stamp<'_>) {
+pub(super) fn apply_service_account(
+    ctx: &Context<'_>,
+    pod: &mut Value,
+    inputs: &mut PlanInputs<'_>,
+) {
     if ctx.kind.built_in_kind() != "Pod" {
         return;
     }
@@ -31,10 +36,12 @@ pub(super) fn apply_service_account(ctx: &Context<'_>, pod: &mut Value, stamp: &
     {
         pod["spec"]["imagePullSecrets"] = account["imagePullSecrets"].clone();
     }
-    let field = "automountServiceAccountToken";
-    let automount = pod["spec"][field].as_bool().or(account[field].as_bool());
+    let automount_field = "automountServiceAccountToken";
+    let automount = pod["spec"][automount_field]
+        .as_bool()
+        .or(account[automount_field].as_bool());
     if automount != Some(false) && issues_tokens(ctx) {
-        mount_token(&mut pod["spec"], stamp);
+        mount_token(&mut pod["spec"], inputs);
     }
 }
 
@@ -57,7 +64,7 @@ fn issues_tokens(ctx: &Context<'_>) -> bool {
 }
 
 /// Adds the token volume, and mounts it in each container that has no other mount at [`MOUNT_PATH`].
-fn mount_token(spec: &mut Value, stamp: &mut Stamp<'_>) {
+fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
     // A webhook may have added a container to a pod that has the volume already.
     let mut volumes = spec["volumes"].as_array().into_iter().flatten();
     let existing_name = volumes.find_map(|volume| {
@@ -65,10 +72,10 @@ fn mount_token(spec: &mut Value, stamp: &mut Stamp<'_>) {
         name.starts_with(VOLUME_PREFIX).then(|| name.to_owned())
     });
     let has_volume = existing_name.is_some();
-    let name = existing_name.unwrap_or_else(|| names::generate(VOLUME_PREFIX, stamp.entropy));
-    let mut is_used = false;
+    let name = existing_name.unwrap_or_else(|| names::generate(VOLUME_PREFIX, inputs.entropy));
+    let mut is_mounted = false;
     for list in ["initContainers", "containers"] {
-        for container in items(spec, list) {
+        for container in items_mut(spec, list) {
             let mounts = &mut container["volumeMounts"];
             let is_at_mount_path = |mount: &Value| mount["mountPath"] == MOUNT_PATH;
             if mounts
@@ -82,10 +89,10 @@ fn mount_token(spec: &mut Value, stamp: &mut Stamp<'_>) {
                 Some(mounts) => mounts.push(mount),
                 None => *mounts = json!([mount]),
             }
-            is_used = true;
+            is_mounted = true;
         }
     }
-    if !is_used || has_volume {
+    if !is_mounted || has_volume {
         return;
     }
     let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});
@@ -105,17 +112,21 @@ mod tests {
     use super::*;
     use crate::control::world::World;
 
-    const RANGE: &str = "servicecidrs.networking.k8s.io";
+    const SERVICE_CIDRS: &str = "servicecidrs.networking.k8s.io";
 
-    fn world(issues_tokens: bool) -> World {
+    const WITH_TOKENS: bool = true;
+    const WITHOUT_TOKENS: bool = false;
+
+    /// A cluster with three ServiceAccounts, named after their `automountServiceAccountToken`: `unset`, `yes` and `no`.
+    fn world_with_accounts(issues_tokens: bool) -> World {
         let mut world = World::new();
         let annotations = json!({TOKENS_ANNOTATION: issues_tokens.to_string()});
         let meta = json!({"name": "kubernetes", "annotations": annotations});
         world.create(
-            RANGE,
+            SERVICE_CIDRS,
             json!({"metadata": meta, "spec": {"cidrs": ["10.43.0.0/16"]}}),
         );
-        for (name, automount) in [("silent", None), ("yes", Some(true)), ("no", Some(false))] {
+        for (name, automount) in [("unset", None), ("yes", Some(true)), ("no", Some(false))] {
             let meta = json!({"name": name, "namespace": "default"});
             let mut account = json!({"metadata": meta, "imagePullSecrets": [{"name": "registry"}]});
             if let Some(automount) = automount {
@@ -126,7 +137,8 @@ mod tests {
         world
     }
 
-    fn pod(world: &mut World, account: &str, automount: Option<bool>) -> Value {
+    /// Creates a pod named `<account>-<automount>`, such as `yes-none`, and returns its stored spec.
+    fn create_pod(world: &mut World, account: &str, automount: Option<bool>) -> Value {
         let container = json!({"name": "c", "image": "i:1"});
         let mut spec = json!({"serviceAccountName": account, "containers": [container]});
         if let Some(automount) = automount {
@@ -140,12 +152,13 @@ mod tests {
         world.get(&format!("pods/default/{name}")).unwrap()["spec"].clone()
     }
 
+    /// The token is mounted unless `automountServiceAccountToken` is false. The pod's value overrides the account's.
     #[test]
     fn serviceaccount_automount_optout() {
-        let mut world = world(true);
-        for (account, account_automount) in [("silent", true), ("yes", true), ("no", false)] {
+        let mut world = world_with_accounts(WITH_TOKENS);
+        for (account, account_automount) in [("unset", true), ("yes", true), ("no", false)] {
             for automount in [None, Some(true), Some(false)] {
-                let spec = pod(&mut world, account, automount);
+                let spec = create_pod(&mut world, account, automount);
                 let mount = &spec["containers"][0]["volumeMounts"][0];
                 let expected = automount.unwrap_or(account_automount);
                 assert_eq!(
@@ -162,27 +175,27 @@ mod tests {
     /// those defaults. That would change the pod's spec, so the update would be rejected.
     #[test]
     fn a_pod_with_a_token_can_be_labelled() {
-        let mut world = world(true);
-        let spec = pod(&mut world, "yes", None);
+        let mut world = world_with_accounts(WITH_TOKENS);
+        let spec = create_pod(&mut world, "yes", None);
         let key = "pods/default/yes-none";
         world.patch(key, json!({"metadata": {"labels": {"a": "b"}}}));
-        let found = world.get(key).unwrap();
-        assert_eq!(found["metadata"]["labels"]["a"], "b");
-        assert_eq!(found["spec"], spec);
+        let labelled_pod = world.get(key).unwrap();
+        assert_eq!(labelled_pod["metadata"]["labels"]["a"], "b");
+        assert_eq!(labelled_pod["spec"], spec);
     }
 
     #[test]
     fn a_pod_gets_the_pull_secrets_and_token_of_its_account() {
-        let mut with_tokens = world(true);
-        let spec = pod(&mut with_tokens, "yes", None);
+        let mut with_tokens = world_with_accounts(WITH_TOKENS);
+        let spec = create_pod(&mut with_tokens, "yes", None);
         assert_eq!(spec["imagePullSecrets"], json!([{"name": "registry"}]));
         let sources = spec["volumes"][0]["projected"]["sources"]
             .as_array()
             .unwrap();
         assert_eq!(sources.len(), 3);
         assert_eq!(sources[0]["serviceAccountToken"]["path"], "token");
-        let mut without_tokens = world(false);
-        let spec = pod(&mut without_tokens, "yes", None);
+        let mut without_tokens = world_with_accounts(WITHOUT_TOKENS);
+        let spec = create_pod(&mut without_tokens, "yes", None);
         assert_eq!(
             spec["volumes"],
             Value::Null,

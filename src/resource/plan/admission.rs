@@ -2,8 +2,9 @@
 //!
 //! The transaction that writes an object also adds the object's usage to `status.used` of each quota. The transaction
 //! commits only if the quota has not changed since the write was planned. So two concurrent writes cannot both use the
-//! rest of a quota, even if different nodes planned them. A controller subtracts the usage of deleted objects, also
-//! only if the quota has not changed. As a result, the usage never exceeds the quota.
+//! remaining capacity of a quota, even if different nodes planned them. The quota controller subtracts the usage of
+//! deleted objects. Its writes also commit only if the quota has not changed. As a result, the usage never exceeds the
+//! quota.
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -15,10 +16,10 @@ use super::super::admission::limit_range;
 use super::super::admission::pod_security::{
     ENFORCE, Level, Policy, Violations, existing_pod_warnings, required_level,
 };
-use super::super::admission::quota::{self, Amounts, Decoded};
-use super::super::cache::pods::METADATA_SERVICE;
+use super::super::admission::quota::{self, Amounts, OwnedObject};
+use super::super::cache::pods::METADATA_SERVICE_ANNOTATION;
 use super::super::kinds::registry::{self, kinds};
-use super::super::request::{Request, Stamp, Status, Verb};
+use super::super::request::{PlanInputs, Request, Status, Verb};
 use super::super::schema::quantity::Quantity;
 use super::super::validate::Causes;
 use super::{Context, codec};
@@ -27,14 +28,16 @@ use crate::store::{Compare, Operation, Revision, Transaction, View};
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
-/// How many bytes of stored objects one write may decode for quotas that the controller has not counted yet. A write
-/// that needs more is refused until the controller has counted. Kubernetes refuses all such writes.
-const COUNTED_BYTES_MAX: usize = 256 << 10;
+/// If the quota controller has not computed a quota's usage yet, a write computes the usage from the stored objects.
+/// This is how many bytes the write may decode for that. A write that needs more is refused until the controller has
+/// computed the usage. Kubernetes refuses all such writes.
+const RECOUNT_BYTES_MAX: usize = 256 << 10;
 /// Counting an object without decoding it costs as much as decoding this many bytes.
-const UNDECODED_BYTES: usize = 32;
-/// The maximum of a pod's number of containers times the size of its namespace's LimitRanges, in bytes. Each container
-/// gets each default and is compared with each limit. A usual LimitRange has less than 2 KB.
-const CONTAINER_RANGE_BYTES_MAX: usize = 2 << 20;
+const UNDECODED_OBJECT_COST_BYTES: usize = 32;
+/// The limit for this product: (number of a pod's containers) × (bytes of its namespace's LimitRanges). The product
+/// measures the work, because each container gets each default and is compared with each limit. A usual LimitRange has
+/// less than 2 KB.
+const LIMIT_RANGE_WORK_BYTES_MAX: usize = 2 << 20;
 
 /// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
 pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
@@ -50,21 +53,21 @@ pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), 
 fn limit_ranges(
     ctx: &Context<'_>,
     object: &Value,
-) -> Result<Vec<(StoredQuota, LimitRange)>, Status> {
+) -> Result<Vec<(StoredRecord, LimitRange)>, Status> {
     let ranges = all_in_namespace::<LimitRange>(ctx, "limitranges")?;
     let bytes: usize = ranges.iter().map(|(stored, _)| stored.value.len()).sum();
     let containers = container_count(object);
-    if bytes * containers > CONTAINER_RANGE_BYTES_MAX {
+    if bytes * containers > LIMIT_RANGE_WORK_BYTES_MAX {
         let why = format!(
             "spec.containers: {containers} containers are too many for the {bytes} bytes of LimitRanges in this \
-             namespace; the product may be at most {CONTAINER_RANGE_BYTES_MAX}"
+             namespace; the product may be at most {LIMIT_RANGE_WORK_BYTES_MAX}"
         );
         return Err(forbidden(ctx, object, &why));
     }
     Ok(ranges)
 }
 
-/// The number of containers and init containers of a pod, which need not be valid.
+/// The number of containers and init containers of a pod. The pod need not be valid.
 pub(super) fn container_count(pod: &Value) -> usize {
     let count = |list: &str| pod["spec"][list].as_array().map_or(0, Vec::len);
     count("containers") + count("initContainers")
@@ -105,7 +108,7 @@ fn check_pod_security_labels(
     ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
-    default: Level,
+    default_level: Level,
 ) -> Result<Vec<String>, Status> {
     let labels = |object: &Value| object["metadata"]["labels"].clone();
     let is_unchanged = current.is_some_and(|current| labels(current) == labels(object));
@@ -114,14 +117,14 @@ fn check_pod_security_labels(
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let mut causes = Causes::default();
-    let new = Policy::of(object, default, &mut causes).enforce;
+    let new = Policy::of(object, default_level, &mut causes).enforce;
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
     let Some(current) = current else {
         return Ok(Vec::new());
     };
-    let old = Policy::of(current, default, &mut Causes::default()).enforce;
+    let old = Policy::of(current, default_level, &mut Causes::default()).enforce;
     if new == old || new.level < old.level {
         return Ok(Vec::new());
     }
@@ -134,13 +137,13 @@ fn check_pod_security_labels(
 
 /// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be
 /// rejected.
-fn check_security(
+fn check_pod_security(
     ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
-    default: Level,
+    default_level: Level,
 ) -> Result<Option<String>, Status> {
-    let (Some(path), Some(name)) = (ctx.kind.rules.pod_spec, ctx.namespace()) else {
+    let (Some(path), Some(name)) = (ctx.kind.rules.pod_spec_pointer, ctx.namespace()) else {
         return Ok(None);
     };
     let spec = object.pointer(path).unwrap_or(&Value::Null);
@@ -150,9 +153,9 @@ fn check_security(
         return Ok(None);
     }
     let namespace = ctx.namespace_object()?.unwrap_or(&Value::Null);
-    let policy = Policy::of(namespace, default, &mut Causes::default());
-    let metadata = path.strip_suffix("/spec").unwrap_or_default();
-    let annotations = object.pointer(&format!("{metadata}/metadata/annotations"));
+    let policy = Policy::of(namespace, default_level, &mut Causes::default());
+    let pod_pointer = path.strip_suffix("/spec").unwrap_or_default();
+    let annotations = object.pointer(&format!("{pod_pointer}/metadata/annotations"));
     let annotations = annotations.unwrap_or(&Value::Null);
     let is_pod = ctx.kind.built_in_kind() == "Pod";
     let violations_of =
@@ -179,13 +182,14 @@ fn check_security(
 /// checked even for an existing pod. The annotation takes effect when the pod's sandbox starts, and the pod's creator
 /// can delay that start until the annotation is added.
 fn gains_metadata_access(object: &Value, current: &Value) -> bool {
-    let annotation = |object: &Value| object["metadata"]["annotations"][METADATA_SERVICE].clone();
+    let annotation =
+        |object: &Value| object["metadata"]["annotations"][METADATA_SERVICE_ANNOTATION].clone();
     !annotation(object).is_null() && annotation(object) != annotation(current)
 }
 
 /// The quota updates and warnings of an admitted write.
 #[derive(Debug, Default)]
-pub(super) struct Admitted {
+pub(super) struct AdmissionEffects {
     /// The updates of the quotas that count the written object.
     quota_updates: Vec<(Compare, Operation)>,
     /// Whether the object is a quota that is new or now counts different resources.
@@ -194,7 +198,7 @@ pub(super) struct Admitted {
     warnings: Vec<String>,
 }
 
-impl Admitted {
+impl AdmissionEffects {
     /// Adds the quota updates to the transaction that writes the object. Returns the warnings for the client.
     pub(super) fn add_to(self, ctx: &Context<'_>, transactions: &mut [Transaction]) -> Vec<String> {
         super::add_changes(transactions, self.quota_updates);
@@ -215,23 +219,24 @@ pub(super) fn admit(
     ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
-    stamp: &Stamp<'_>,
-) -> Result<Admitted, Status> {
+    inputs: &PlanInputs<'_>,
+) -> Result<AdmissionEffects, Status> {
     if ctx.kind.built_in_kind() == "Namespace" {
-        return Ok(Admitted {
-            warnings: check_pod_security_labels(ctx, object, current, stamp.pod_security)?,
-            ..Admitted::default()
+        return Ok(AdmissionEffects {
+            warnings: check_pod_security_labels(ctx, object, current, inputs.pod_security)?,
+            ..AdmissionEffects::default()
         });
     }
     let is_new = current.is_none();
     let is_changed =
         |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
     let has_changes = current.is_none_or(is_changed);
-    // A controller's change of an existing object must not fail because of what a client stored earlier.
+    // Skip the checks if a controller updates an object. Its update must not fail because of what a client stored
+    // earlier.
     if !has_changes || !is_new && ctx.request.is_internal() {
-        return Ok(Admitted::default());
+        return Ok(AdmissionEffects::default());
     }
-    let warnings = check_security(ctx, object, current, stamp.pod_security)?;
+    let warnings = check_pod_security(ctx, object, current, inputs.pod_security)?;
     let may_use_more = is_new
         || matches!(
             ctx.kind.built_in_kind(),
@@ -240,11 +245,11 @@ pub(super) fn admit(
         || ctx.request.subresource.as_deref() == Some("resize");
     let quota_updates = if may_use_more {
         check_limits(ctx, object)?;
-        charge(ctx, object, current, stamp.now)?
+        charge_quotas(ctx, object, current, inputs.now)?
     } else {
         Vec::new()
     };
-    Ok(Admitted {
+    Ok(AdmissionEffects {
         quota_updates,
         needs_recount: ctx.kind.built_in_kind() == "ResourceQuota",
         warnings: warnings.into_iter().collect(),
@@ -255,39 +260,39 @@ pub(super) fn admit(
 ///
 /// # Errors
 /// 403 if the object exceeds a quota, or lacks a request or limit that a quota requires.
-fn charge(
+fn charge_quotas(
     ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
     now: Timestamp,
 ) -> Result<Vec<(Compare, Operation)>, Status> {
-    let prefix = ctx.kind.prefix();
+    let qualified_plural = ctx.kind.qualified_plural();
     let quotas = all_in_namespace::<ResourceQuota>(ctx, "resourcequotas")?;
     if quotas.is_empty() {
         return Ok(Vec::new());
     }
-    let measure = |object: &Value| {
-        let decoded = decode(&prefix, object.to_string().as_bytes())?;
-        let (used, _) = quota::usage(&prefix, decoded.get(), now);
+    let decode_with_usage = |object: &Value| {
+        let decoded = decode(&qualified_plural, object.to_string().as_bytes())?;
+        let (used, _) = quota::usage(&qualified_plural, decoded.get(), now);
         Ok::<_, Status>((decoded, used))
     };
-    let (new, mut requested) = measure(object)?;
+    let (new, mut requested) = decode_with_usage(object)?;
     if let Some(current) = current {
-        let (_, before) = measure(current)?;
+        let (_, before) = decode_with_usage(current)?;
         for (name, amount) in &mut requested {
             *amount = amount.saturating_sub(before.get(name).copied().unwrap_or_default());
         }
     }
     requested.retain(|_, amount| *amount != Quantity::default());
-    let (mut quota_updates, mut counted_bytes) = (Vec::new(), 0);
+    let (mut quota_updates, mut recount_bytes) = (Vec::new(), 0);
     for (stored, quota) in quotas {
-        let hard = quota::hard(&quota);
-        let is_counted = |name: &String| quota::counts_for(&prefix, name);
+        let hard = quota::hard_limits(&quota);
+        let is_counted = |name: &String| quota::counts_for(&qualified_plural, name);
         if !hard.keys().any(is_counted) || !quota::is_in_scope(&quota, new.get()) {
             continue;
         }
         let name = quota.metadata.name.as_deref().unwrap_or_default();
-        if let Decoded::Pod(pod) = &new
+        if let OwnedObject::Pod(pod) = &new
             && let Some(why) = quota::missing_resources_error(&hard, pod)
         {
             return Err(forbidden(
@@ -301,7 +306,7 @@ fn charge(
         if requested.is_empty() {
             continue;
         }
-        let mut used = current_usage(ctx, &quota, &hard, now, &mut counted_bytes)?;
+        let mut used = current_usage(ctx, &quota, &hard, now, &mut recount_bytes)?;
         if let Some(why) = quota::exceeded_error(name, &requested, &used, &hard) {
             return Err(forbidden(ctx, object, &why));
         }
@@ -309,21 +314,21 @@ fn charge(
             let used = used.entry(name.clone()).or_default();
             *used = used.plus(*amount);
         }
-        quota_updates.push(stored.status_update(&quota, &used)?);
+        quota_updates.push(stored.quota_status_update(&quota, &used)?);
     }
     Ok(quota_updates)
 }
 
-/// A stored quota.
-struct StoredQuota {
+/// A ResourceQuota or LimitRange as it is stored.
+struct StoredRecord {
     key: String,
     value: Bytes,
     revision: Revision,
 }
 
-impl StoredQuota {
+impl StoredRecord {
     /// The write that stores the quota's new status, on the condition that the quota has not changed.
-    fn status_update(
+    fn quota_status_update(
         self,
         quota: &ResourceQuota,
         used: &Amounts,
@@ -331,7 +336,7 @@ impl StoredQuota {
         let mut object = super::parse(&self.value)?;
         let used = used.iter();
         let used: Value = used
-            .map(|(name, amount)| (name.clone(), json!(quota::text(name, *amount))))
+            .map(|(name, amount)| (name.clone(), json!(quota::format_amount(name, *amount))))
             .collect();
         let hard = quota.spec.as_ref().map(|spec| &spec.hard);
         object["status"] = json!({"hard": hard, "used": used});
@@ -348,25 +353,25 @@ impl StoredQuota {
 }
 
 /// The current usage of each resource that a quota limits. If the quota's status has no value for a resource yet, this
-/// function adds up the usage of the stored objects, and adds that work to `counted_bytes`.
+/// function adds up the usage of the stored objects, and adds that work to `recount_bytes`.
 fn current_usage(
     ctx: &Context<'_>,
     quota: &ResourceQuota,
     hard: &Amounts,
     now: Timestamp,
-    counted_bytes: &mut usize,
+    recount_bytes: &mut usize,
 ) -> Result<Amounts, Status> {
-    let known = quota
+    let status_used = quota
         .status
         .as_ref()
         .and_then(|status| status.used.as_ref());
-    let known = |name: &String| Quantity::parse(&known?.get(name)?.0).ok();
+    let recorded_usage = |name: &String| Quantity::parse(&status_used?.get(name)?.0).ok();
     let mut used = Amounts::new();
-    let mut uncounted = Vec::new();
+    let mut uncounted_names = Vec::new();
     for name in hard.keys() {
-        let amount = known(name);
+        let amount = recorded_usage(name);
         if amount.is_none() {
-            uncounted.push(name);
+            uncounted_names.push(name);
         }
         used.insert(name.clone(), amount.unwrap_or_default());
     }
@@ -374,21 +379,21 @@ fn current_usage(
         .iter()
         .filter(|kind| kind.namespaced && kind.rules.translate_stored.is_none())
     {
-        let prefix = kind.prefix();
-        let names = uncounted.iter();
+        let qualified_plural = kind.qualified_plural();
+        let names = uncounted_names.iter();
         let names: Vec<_> = names
-            .filter(|name| quota::counts_for(&prefix, name))
+            .filter(|name| quota::counts_for(&qualified_plural, name))
             .collect();
         if names.is_empty() {
             continue;
         }
         for (_, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
-            let object = decode(&prefix, &record.value)?;
-            *counted_bytes += match object {
-                Decoded::Other => UNDECODED_BYTES,
+            let object = decode(&qualified_plural, &record.value)?;
+            *recount_bytes += match object {
+                OwnedObject::Other => UNDECODED_OBJECT_COST_BYTES,
                 _ => record.value.len(),
             };
-            if *counted_bytes > COUNTED_BYTES_MAX {
+            if *recount_bytes > RECOUNT_BYTES_MAX {
                 let name = quota.metadata.name.as_deref().unwrap_or_default();
                 let why = format!("status unknown for quota: {name}; try again");
                 return Err(Status::too_many_requests(why, 1));
@@ -396,7 +401,7 @@ fn current_usage(
             if !quota::is_in_scope(quota, object.get()) {
                 continue;
             }
-            let (amounts, _) = quota::usage(&prefix, object.get(), now);
+            let (amounts, _) = quota::usage(&qualified_plural, object.get(), now);
             for name in &names {
                 let sum = used.entry((**name).clone()).or_default();
                 *sum = sum.plus(amounts.get(**name).copied().unwrap_or_default());
@@ -439,12 +444,13 @@ pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a st
     }
     let resource = &request.resource;
     let kind = registry::find(&resource.group, &resource.version, &resource.plural)?;
-    let prefix = kind.prefix();
+    let qualified_plural = kind.qualified_plural();
     let is_counted = |value: &[u8]| {
         let quota: Option<ResourceQuota> = serde_json::from_slice(value).ok();
         quota.is_some_and(|quota| {
-            let hard = quota::hard(&quota);
-            hard.keys().any(|name| quota::counts_for(&prefix, name))
+            let hard = quota::hard_limits(&quota);
+            hard.keys()
+                .any(|name| quota::counts_for(&qualified_plural, name))
         })
     };
     let quotas = format!("resourcequotas/{namespace}/");
@@ -457,13 +463,13 @@ pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a st
 fn all_in_namespace<T: DeserializeOwned>(
     ctx: &Context<'_>,
     plural: &str,
-) -> Result<Vec<(StoredQuota, T)>, Status> {
+) -> Result<Vec<(StoredRecord, T)>, Status> {
     let Some(namespace) = ctx.namespace() else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
     for (key, record) in ctx.view.range(&format!("{plural}/{namespace}/")) {
-        let stored = StoredQuota {
+        let stored = StoredRecord {
             key: key.to_owned(),
             value: record.value.clone(),
             revision: record.mod_revision,
@@ -476,8 +482,8 @@ fn all_in_namespace<T: DeserializeOwned>(
     Ok(found)
 }
 
-fn decode(prefix: &str, json: &[u8]) -> Result<Decoded, Status> {
-    Decoded::new(prefix, json).map_err(decode_error)
+fn decode(qualified_plural: &str, json: &[u8]) -> Result<OwnedObject, Status> {
+    OwnedObject::new(qualified_plural, json).map_err(decode_error)
 }
 
 fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, Status> {

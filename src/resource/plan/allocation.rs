@@ -18,28 +18,30 @@ use serde_json::{Value, json};
 use super::super::defaults::service::{has_health_check, has_node_ports};
 use super::super::ip_range::Range;
 use super::super::kinds::registry::Row;
-use super::super::request::{Stamp, Status, names, time};
-use super::super::schema::json::{ensure_object, items};
+use super::super::request::{PlanInputs, Status, names, time};
+use super::super::schema::json::{ensure_object, items_mut};
 use super::super::validate::Causes;
-use super::super::validate::service::family;
+use super::super::validate::service::family_of;
 use super::{Context, codec};
 use crate::store::{Compare, Operation, Transaction, View};
 use pool::{Pool, ranges};
 pub use pool::{SERVICE_RANGE, first_service_address};
 
 /// The key prefix of IPAddresses. The address follows.
-pub(super) const ADDRESSES: &str = "ipaddresses.networking.k8s.io//";
+pub(super) const ADDRESS_KEY_PREFIX: &str = "ipaddresses.networking.k8s.io//";
 /// The key prefix of allocated node ports. The port follows.
-pub(super) const NODE_PORTS: &str = "nodeports//";
+pub(super) const NODE_PORT_KEY_PREFIX: &str = "nodeports//";
 
 /// The addresses and ports that a write of a Service claims and releases.
 #[derive(Debug, Default)]
-pub(super) struct Allocated {
+pub(super) struct AllocationChanges {
+    /// The store keys to create, each with its value.
     claimed: Vec<(String, Bytes)>,
+    /// The store keys to delete.
     released: Vec<String>,
 }
 
-impl Allocated {
+impl AllocationChanges {
     /// Adds the claims and releases to the transaction that writes the Service.
     pub(super) fn add_to(self, transactions: &mut [Transaction]) {
         let Some(transaction) = transactions.first_mut() else {
@@ -74,19 +76,19 @@ pub(super) fn allocate(
     ctx: &Context<'_>,
     service: &mut Value,
     current: Option<&Value>,
-    stamp: &mut Stamp<'_>,
-) -> Result<Allocated, Status> {
+    inputs: &mut PlanInputs<'_>,
+) -> Result<AllocationChanges, Status> {
     if ctx.kind.built_in_kind() != "Service" {
-        return Ok(Allocated::default());
+        return Ok(AllocationChanges::default());
     }
-    let before = current.map_or_else(BTreeSet::new, |current| allocated_keys(ctx.kind, current));
+    let old_keys = current.map_or_else(BTreeSet::new, |current| allocated_keys(ctx.kind, current));
     let mut causes = Causes::default();
-    let mut pool = Pool::new(ctx.view, &before, stamp.entropy);
+    let mut pool = Pool::new(ctx.view, &old_keys, inputs.entropy);
     let spec = ensure_object(service, "spec");
     if spec["type"] != "ExternalName" {
         let ranges = ranges(ctx.view);
-        let before = current.map(|current| &current["spec"]);
-        families::set_families(spec, before, &pool::families(&ranges), &mut causes);
+        let old_spec = current.map(|current| &current["spec"]);
+        families::set_families(spec, old_spec, &pool::families(&ranges), &mut causes);
         if causes.is_empty() {
             allocate_addresses(spec, &ranges, &mut pool, &mut causes)?;
         }
@@ -101,13 +103,13 @@ pub(super) fn allocate(
         let name = service["metadata"]["name"].as_str().unwrap_or_default();
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
-    let after = allocated_keys(ctx.kind, service);
-    let claimed = after.difference(&before);
-    Ok(Allocated {
+    let new_keys = allocated_keys(ctx.kind, service);
+    let claimed = new_keys.difference(&old_keys);
+    Ok(AllocationChanges {
         claimed: claimed
-            .map(|key| (key.clone(), allocation_record(key, service, stamp)))
+            .map(|key| (key.clone(), allocation_record(key, service, inputs)))
             .collect(),
-        released: before.difference(&after).cloned().collect(),
+        released: old_keys.difference(&new_keys).cloned().collect(),
     })
 }
 
@@ -133,31 +135,31 @@ pub(super) fn allocated_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String>
 }
 
 fn address_key(address: IpAddr) -> String {
-    format!("{ADDRESSES}{address}")
+    format!("{ADDRESS_KEY_PREFIX}{address}")
 }
 
 pub(super) fn port_key(port: i64) -> String {
-    format!("{NODE_PORTS}{port}")
+    format!("{NODE_PORT_KEY_PREFIX}{port}")
 }
 
 /// The value to store under the key of an address or port. It names the Service that holds the address or port.
-fn allocation_record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes {
-    let (namespace, owner) = (
+fn allocation_record(key: &str, service: &Value, inputs: &mut PlanInputs<'_>) -> Bytes {
+    let (namespace, name) = (
         &service["metadata"]["namespace"],
         &service["metadata"]["name"],
     );
-    let owner = json!({"group": "", "resource": "services", "namespace": namespace, "name": owner});
-    let Some(address) = key.strip_prefix(ADDRESSES) else {
+    let owner = json!({"group": "", "resource": "services", "namespace": namespace, "name": name});
+    let Some(address) = key.strip_prefix(ADDRESS_KEY_PREFIX) else {
         return codec::encode(&json!({"metadata": {}, "parentRef": owner}));
     };
-    let family = address.parse().map_or("", family);
+    let family = address.parse().map_or("", family_of);
     codec::encode(&json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "IPAddress",
         "metadata": {
             "name": address,
-            "uid": names::uid(stamp.entropy),
-            "creationTimestamp": time::text(stamp.now),
+            "uid": names::uid(inputs.entropy),
+            "creationTimestamp": time::text(inputs.now),
             "generation": 1,
             "labels": {
                 "ipaddress.kubernetes.io/ip-family": family,
@@ -168,7 +170,8 @@ fn allocation_record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes
     }))
 }
 
-/// The Service that uses an IPAddress. Such an IPAddress must not be deleted, or another Service could get the address.
+/// Returns `namespace/name` of the Service that uses an IPAddress, if any. An IPAddress in use must not be deleted,
+/// because then another Service could get the address.
 pub(super) fn service_using(view: &View, kind: &Row<'_>, object: &Value) -> Option<String> {
     let parent = &object["spec"]["parentRef"];
     if kind.built_in_kind() != "IPAddress" || parent["resource"] != "services" {
@@ -209,12 +212,13 @@ fn allocate_addresses(
                 causes.invalid("spec.clusterIPs", &spec["clusterIPs"], &detail);
             }
         } else {
-            let of_family = ranges.iter().filter(|range| range.family() == family);
-            let address = of_family
+            let ranges_of_family = ranges.iter().filter(|range| range.family() == family);
+            let address = ranges_of_family
                 .into_iter()
                 .find_map(|range| pool.allocate_address(range));
-            let full = || Status::internal("failed to allocate a serviceIP: range is full");
-            cluster_ips.push(json!(address.ok_or_else(full)?.to_string()));
+            let range_full_error =
+                || Status::internal("failed to allocate a serviceIP: range is full");
+            cluster_ips.push(json!(address.ok_or_else(range_full_error)?.to_string()));
         }
     }
     spec["clusterIP"] = cluster_ips.first().cloned().unwrap_or_default();
@@ -230,9 +234,9 @@ fn allocate_node_ports(
     causes: &mut Causes,
 ) -> Result<(), Status> {
     let mut node_port_by_port: BTreeMap<i64, i64> = BTreeMap::new();
-    let mut used: BTreeSet<(String, i64)> = BTreeSet::new();
+    let mut used_protocol_ports: BTreeSet<(String, i64)> = BTreeSet::new();
     let protocol = |port: &Value| port["protocol"].as_str().unwrap_or_default().to_owned();
-    for (index, port) in items(spec, "ports").enumerate() {
+    for (index, port) in items_mut(spec, "ports").enumerate() {
         let Some(requested) = port["nodePort"].as_i64() else {
             continue;
         };
@@ -240,20 +244,22 @@ fn allocate_node_ports(
             let path = format!("spec.ports[{index}].nodePort");
             causes.invalid(path, &port["nodePort"], &why);
         }
-        used.insert((protocol(port), requested));
+        used_protocol_ports.insert((protocol(port), requested));
         node_port_by_port.insert(port["port"].as_i64().unwrap_or(0), requested);
     }
     if spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] == false {
         return Ok(());
     }
-    for port in items(spec, "ports").filter(|port| port["nodePort"].is_null()) {
+    for port in items_mut(spec, "ports").filter(|port| port["nodePort"].is_null()) {
         let number = port["port"].as_i64().unwrap_or(0);
-        let shared = node_port_by_port.get(&number).copied();
-        let node_port = match shared.filter(|shared| !used.contains(&(protocol(port), *shared))) {
-            Some(shared) => shared,
-            None => pool.allocate_port().ok_or_else(ports_exhausted)?,
+        let shared_node_port = node_port_by_port.get(&number).copied();
+        let node_port = match shared_node_port.filter(|shared_node_port| {
+            !used_protocol_ports.contains(&(protocol(port), *shared_node_port))
+        }) {
+            Some(shared_node_port) => shared_node_port,
+            None => pool.allocate_port().ok_or_else(ports_exhausted_error)?,
         };
-        used.insert((protocol(port), node_port));
+        used_protocol_ports.insert((protocol(port), node_port));
         node_port_by_port.insert(number, node_port);
         port["nodePort"] = node_port.into();
     }
@@ -274,12 +280,15 @@ fn allocate_health_check_port(
             }
         }
         None => {
-            spec["healthCheckNodePort"] = pool.allocate_port().ok_or_else(ports_exhausted)?.into();
+            spec["healthCheckNodePort"] = pool
+                .allocate_port()
+                .ok_or_else(ports_exhausted_error)?
+                .into();
         }
     }
     Ok(())
 }
 
-fn ports_exhausted() -> Status {
+fn ports_exhausted_error() -> Status {
     Status::internal("failed to allocate a nodePort: range is full")
 }

@@ -1,19 +1,23 @@
-//! Server-side apply requests. The rules are in `resource/apply`.
+//! Plans server-side apply requests. The rules for merging and field ownership are in `resource/apply`.
 
 use serde_json::Value;
 
-use super::super::apply::{self, Conflict, Form, Managers, Set};
-use super::super::request::{Plan, Stamp, Status};
+use super::super::apply::{self, Conflict, FieldSet, Managers, ValueType};
+use super::super::request::{Plan, PlanInputs, Status};
 use super::super::schema::document;
 use super::super::schema::json::{non_empty_str, remove};
 use super::super::validate::Causes;
-use super::decode::{Decoded, Managed, schema_mismatch};
+use super::decode::{Decoded, ManagedFieldsSource, schema_mismatch};
 use super::managed_fields::writer;
 use super::update::{check_preconditions, replace};
-use super::{Context, Stored, create};
+use super::{Context, StoredObject, create};
 use crate::resource::rbac::{Access, Policy};
 
-pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+pub(super) fn plan(
+    ctx: &Context<'_>,
+    body: &Value,
+    inputs: &mut PlanInputs<'_>,
+) -> Result<Plan, Status> {
     if ctx.kind.rules.translate_stored.is_some() {
         let why = "apply the configuration in the version in which objects are stored";
         return Err(Status::unsupported_media_type(why));
@@ -21,10 +25,10 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
     let name = ctx.name()?;
     let key = ctx.kind.key(ctx.namespace(), name);
     if ctx.view.get(&key).is_some() {
-        let stored = ctx.load()?;
-        let decoded = merge_config(ctx, &stored, body, stamp.now)?;
+        let stored = ctx.load_stored()?;
+        let decoded = merge_config(ctx, &stored, body, inputs.now)?;
         let is_conditional = non_empty_str(&body["metadata"]["resourceVersion"]).is_some();
-        return replace(ctx, stored, decoded, is_conditional, stamp);
+        return replace(ctx, stored, decoded, is_conditional, inputs);
     }
     check_create_permission(ctx, name)?;
     let config = validated_config(ctx, body)?;
@@ -37,21 +41,22 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
         return Err(Status::invalid(ctx.kind, "", &causes));
     }
     let mut managers = Managers::default();
-    let form = Form::of(ctx.kind);
+    let value_type = ValueType::of(ctx.kind);
     let api_version = ctx.kind.api_version();
-    let writer = writer(ctx, &api_version, stamp.now);
-    let object = managers.apply(&Value::Null, &config, form, writer, true);
+    let writer = writer(ctx, &api_version, inputs.now);
+    let force = true; // A new object has no other managers, so there are no conflicts.
+    let object = managers.apply(&Value::Null, &config, value_type, writer, force);
     let decoded = Decoded {
-        object: ctx.decode_patched(&object.map_err(|conflicts| conflict_status(&conflicts))?)?,
+        object: ctx.decode_patched(&object.map_err(|conflicts| conflict_error(&conflicts))?)?,
         warnings: Vec::new(),
-        managed: Managed::Applied(managers.to_json()),
+        managed: ManagedFieldsSource::Applied(managers.to_json()),
     };
-    create::create(ctx, decoded, stamp)
+    create::create(ctx, decoded, inputs)
 }
 
 /// Checks that the user may create the object. Permission to patch is not enough if the object does not exist yet.
 fn check_create_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> {
-    let Some(user) = ctx.limited_user() else {
+    let Some(user) = ctx.unprivileged_user() else {
         return Ok(());
     };
     let namespace = ctx.namespace().unwrap_or_default();
@@ -63,49 +68,49 @@ fn check_create_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> 
     Err(policy.refusal(&user, &access))
 }
 
-/// The stored object with a configuration merged into it.
+/// Merges the applied configuration (`body`) into the stored object, and returns the result.
 pub(super) fn merge_config(
     ctx: &Context<'_>,
-    stored: &Stored,
+    stored: &StoredObject,
     body: &Value,
     now: jiff::Timestamp,
 ) -> Result<Decoded, Status> {
     let mut config = validated_config(ctx, body)?;
     check_preconditions(ctx, stored, &config)?;
     remove(&mut config["metadata"], "resourceVersion");
-    let (form, current) = (Form::of(ctx.kind), &stored.object);
+    let (value_type, current) = (ValueType::of(ctx.kind), &stored.object);
     let api_version = ctx.kind.api_version();
     let writer = writer(ctx, &api_version, now);
     let mut managers = Managers::read(&current["metadata"]["managedFields"]);
     if managers.is_empty() {
         // Fields that client-side `kubectl apply` has set count as owned by the server-side manager `kubectl`.
         let last_applied = if writer.manager == "kubectl" {
-            apply::last_applied(current, form)
+            apply::last_applied_fields(current, value_type)
         } else {
-            Set::default()
+            FieldSet::default()
         };
-        let created = as_created(ctx, current);
+        let created = with_initial_status(ctx, current);
         managers = Managers::before_first_apply(
             current,
             created.as_ref(),
             &last_applied,
-            form,
+            value_type,
             &api_version,
         );
     }
     let force = ctx.request.options.force;
-    let object = managers.apply(current, &config, form, writer, force);
-    let object = object.map_err(|conflicts| conflict_status(&conflicts))?;
+    let object = managers.apply(current, &config, value_type, writer, force);
+    let object = object.map_err(|conflicts| conflict_error(&conflicts))?;
     document::check(&object).map_err(|exceeded| Status::too_large(exceeded.to_string()))?;
     Ok(Decoded {
         object: ctx.decode_patched(&object)?,
         warnings: Vec::new(),
-        managed: Managed::Applied(managers.to_json()),
+        managed: ManagedFieldsSource::Applied(managers.to_json()),
     })
 }
 
 /// The object with the status that it had at creation. `None` if its kind has no `status` subresource.
-fn as_created(ctx: &Context<'_>, object: &Value) -> Option<Value> {
+fn with_initial_status(ctx: &Context<'_>, object: &Value) -> Option<Value> {
     ctx.kind.subresource("status")?;
     let mut created = object.clone();
     remove(&mut created, "status");
@@ -128,11 +133,12 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
     let mut config = ctx.decode_config(body)?;
-    ctx.match_path(&mut config)?;
-    if let Some((path, key)) = apply::find_duplicate_key(&config, Form::of(ctx.kind)) {
+    ctx.check_or_fill_name(&mut config)?;
+    if let Some((path, key)) = apply::find_duplicate_key(&config, ValueType::of(ctx.kind)) {
         let why = format!("{path}: duplicate entries for key {key}");
         return Err(schema_mismatch(ctx, &why));
     }
+    // An apply to `/status` ignores the spec. An apply to the object ignores the status, if `/status` exists.
     let is_status = ctx.request.subresource.as_deref() == Some("status");
     if let Some(members) = config.as_object_mut() {
         if is_status {
@@ -146,16 +152,16 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
     Ok(config)
 }
 
-fn conflict_status(conflicts: &[Conflict]) -> Status {
+fn conflict_error(conflicts: &[Conflict]) -> Status {
     let message = match conflicts {
         [single] => format!(
             "Apply failed with 1 conflict: conflict with {}: {}",
             single.owner, single.field
         ),
-        all => {
-            let mut message = format!("Apply failed with {} conflicts:", all.len());
+        _ => {
+            let mut message = format!("Apply failed with {} conflicts:", conflicts.len());
             let mut owner = "";
-            for conflict in all {
+            for conflict in conflicts {
                 if conflict.owner != owner {
                     owner = &conflict.owner;
                     message += " conflicts with ";

@@ -12,7 +12,7 @@ use super::Context;
 use crate::resource::rbac::{Access, Policy};
 
 /// The types of conditions that an approver sets. The only other type, `Failed`, is set by the signer.
-const DECISIONS: [&str; 2] = ["Approved", "Denied"];
+const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// Records the sender in a new certificate request, and checks the permission to publish a trust bundle.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
@@ -27,8 +27,8 @@ pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status>
             Ok(())
         }
         "ClusterTrustBundle" => check_attest_permission(ctx, object),
-        // Signers trust what the request says about the pod, so ordinary users may not create such a request.
-        "PodCertificateRequest" if ctx.limited_user().is_some() => {
+        // Signers trust the pod details in a PodCertificateRequest, so ordinary users may not create one.
+        "PodCertificateRequest" if ctx.unprivileged_user().is_some() => {
             let name = object["metadata"]["name"].as_str().unwrap_or_default();
             let why = "only a pod's node and administrators may ask for the pod's certificate";
             Err(Status::forbidden(ctx.kind, name, why))
@@ -66,7 +66,7 @@ pub(super) fn check_signer_status(
     }
     let (before, after) = (&stored["status"], &mut object["status"]);
     if certificate_field == "certificate" {
-        keep_decisions(before, after);
+        keep_approval_conditions(before, after);
         check_conditions_kept(
             ctx,
             &before["conditions"],
@@ -82,14 +82,21 @@ pub(super) fn check_signer_status(
 }
 
 /// Keeps the stored `Approved` and `Denied` conditions, and takes all other conditions from the signer's status.
-fn keep_decisions(before: &Value, after: &mut Value) {
-    let is_decision = |condition: &&Value| DECISIONS.iter().any(|kind| condition["type"] == *kind);
+fn keep_approval_conditions(before: &Value, after: &mut Value) {
+    let is_approval = |condition: &&Value| {
+        APPROVAL_CONDITIONS
+            .iter()
+            .any(|name| condition["type"] == *name)
+    };
     let conditions_of =
         |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
     let (old, new) = (conditions_of(before), conditions_of(after));
-    let decisions = old.iter().filter(is_decision);
-    let others = new.iter().filter(|condition| !is_decision(condition));
-    let conditions: Vec<Value> = decisions.chain(others).cloned().collect();
+    let approval_conditions = old.iter().filter(is_approval);
+    let other_conditions = new.iter().filter(|condition| !is_approval(condition));
+    let conditions: Vec<Value> = approval_conditions
+        .chain(other_conditions)
+        .cloned()
+        .collect();
     if conditions.is_empty() {
         remove(after, "conditions");
     } else {
@@ -104,26 +111,28 @@ pub(super) fn check_conditions_kept(
     after: &Value,
     types: &[&str],
 ) -> Result<(), Status> {
-    let has_condition = |conditions: &Value, kind: &str| {
+    let has_condition = |conditions: &Value, type_name: &str| {
         let mut conditions = conditions.as_array().into_iter().flatten();
-        conditions.any(|condition| condition["type"] == kind)
+        conditions.any(|condition| condition["type"] == type_name)
     };
-    let is_removed = |kind: &&&str| has_condition(before, kind) && !has_condition(after, kind);
-    if let Some(kind) = types.iter().find(is_removed) {
-        let why = format!("the condition {kind} may not be removed");
+    let is_removed =
+        |type_name: &&&str| has_condition(before, type_name) && !has_condition(after, type_name);
+    if let Some(type_name) = types.iter().find(is_removed) {
+        let why = format!("the condition {type_name} may not be removed");
         return Err(Status::forbidden(ctx.kind, ctx.name()?, &why));
     }
     Ok(())
 }
 
-/// Checks that the user may use `verb` on this signer, or on all signers of its domain.
+/// Checks that the user may use `verb` on this signer, or on all signers of its domain. `object_name` is only used in
+/// the error.
 pub(super) fn check_signer_permission(
     ctx: &Context<'_>,
-    name: &str,
+    object_name: &str,
     verb: &str,
     signer: &str,
 ) -> Result<(), Status> {
-    let Some(user) = ctx.limited_user() else {
+    let Some(user) = ctx.unprivileged_user() else {
         return Ok(());
     };
     let policy = Policy::in_namespace(ctx.view, "");
@@ -137,5 +146,5 @@ pub(super) fn check_signer_permission(
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(Status::forbidden(ctx.kind, name, &why))
+    Err(Status::forbidden(ctx.kind, object_name, &why))
 }

@@ -9,7 +9,7 @@ use super::super::kinds::registry;
 use super::super::validate::Causes;
 use super::Context;
 
-const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io/";
+const STORAGE_CLASS_KEY_PREFIX: &str = "storageclasses.storage.k8s.io/";
 
 /// Sets the default StorageClass on a new claim that names no class. A claim with the class name "" asks for no class,
 /// and is left unchanged.
@@ -19,7 +19,7 @@ pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
     {
         return;
     }
-    let classes = ctx.view.range(STORAGE_CLASSES);
+    let classes = ctx.view.range(STORAGE_CLASS_KEY_PREFIX);
     let classes = classes.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
     let classes: Vec<StorageClass> = classes.collect();
     if let Some(name) = default_class(classes.iter()) {
@@ -27,7 +27,7 @@ pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
     }
 }
 
-/// Rejects a larger size for a claim if its class does not allow expansion.
+/// Rejects a change of a claim's size if its StorageClass does not allow expansion.
 pub(super) fn check_expansion(
     ctx: &Context<'_>,
     new: &Value,
@@ -40,10 +40,10 @@ pub(super) fn check_expansion(
     {
         return;
     }
-    let class = current["spec"]["storageClassName"].as_str();
-    let kind = registry::find("storage.k8s.io", "v1", "storageclasses");
-    let record = kind
-        .zip(class)
+    let class_name = current["spec"]["storageClassName"].as_str();
+    let class_kind = registry::find("storage.k8s.io", "v1", "storageclasses");
+    let record = class_kind
+        .zip(class_name)
         .and_then(|(kind, name)| ctx.view.get(&kind.key(None, name)));
     let class: Option<Value> = record.and_then(|record| serde_json::from_slice(&record.value).ok());
     if class.is_none_or(|class| class["allowVolumeExpansion"] != true) {

@@ -10,9 +10,9 @@ use serde_json::{Map, Value};
 use crate::store::Revision;
 
 /// The start of every stored value.
-const OPENING: &[u8] = br#"{"metadata":{"#;
+const STORED_PREFIX: &[u8] = br#"{"metadata":{"#;
 /// The maximum number of bytes that inserting `"resourceVersion"` adds. A revision has at most 20 digits.
-const SPLICE_BYTES_MAX: usize = 43;
+const REVISION_FIELD_BYTES_MAX: usize = 43;
 
 /// Encodes an object for the store: metadata first, without its resourceVersion.
 ///
@@ -29,17 +29,18 @@ pub fn encode(object: &Value) -> Bytes {
     Bytes::from(out)
 }
 
-/// Writes the byte `opening`, all members other than `except`, and the closing brace. If `opening` is a comma and there
-/// are no members to write, the comma is left out.
-fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, except: &str, opening: u8) {
+/// Writes all members other than `skipped_name`, and the closing brace. `opening` is `{` to start a new object, or `,`
+/// to continue an object. The comma is left out if there are no members to write.
+fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, skipped_name: &str, opening: u8) {
     let mut separator = opening;
-    for (name, value) in members.iter().filter(|(name, _)| *name != except) {
+    for (name, value) in members.iter().filter(|(name, _)| *name != skipped_name) {
         out.push(separator);
         separator = b',';
         write_json(out, name);
         out.push(b':');
         write_json(out, value);
     }
+    // If there were no members, the opening brace has not been written yet.
     if separator == b'{' {
         out.push(b'{');
     }
@@ -50,19 +51,19 @@ fn write_json<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     serde_json::to_writer(out, value).expect("writing JSON to memory cannot fail");
 }
 
-/// A stored value with its resourceVersion.
+/// Copies a stored value, and inserts `revision` as its resourceVersion.
 pub fn with_revision(value: &Bytes, revision: Revision) -> Bytes {
-    let mut out = Vec::with_capacity(value.len() + SPLICE_BYTES_MAX);
+    let mut out = Vec::with_capacity(value.len() + REVISION_FIELD_BYTES_MAX);
     write_with_revision(&mut out, value, revision);
     Bytes::from(out)
 }
 
-/// Like [`with_revision`], but appends to a list or event that is being written.
+/// Like [`with_revision`], but appends the result to `out`, for example to a list response or a watch event.
 ///
 /// # Panics
-/// If the value was not made by [`encode`]; the store contains nothing else.
+/// If the value was not made by [`encode`]. All values in the store are made by [`encode`].
 pub fn write_with_revision(out: &mut Vec<u8>, value: &[u8], revision: Revision) {
-    out.reserve(value.len() + SPLICE_BYTES_MAX);
+    out.reserve(value.len() + REVISION_FIELD_BYTES_MAX);
     let rest_start = write_start(out, value, revision);
     out.extend_from_slice(&value[rest_start..]);
 }
@@ -74,19 +75,19 @@ pub fn write_with_revision(out: &mut Vec<u8>, value: &[u8], revision: Revision) 
 /// As [`write_with_revision`].
 pub fn write_start(out: &mut Vec<u8>, value: &[u8], revision: Revision) -> usize {
     let rest = value
-        .strip_prefix(OPENING)
+        .strip_prefix(STORED_PREFIX)
         .expect("a stored value starts with its metadata");
-    out.extend_from_slice(OPENING);
+    out.extend_from_slice(STORED_PREFIX);
     out.extend_from_slice(br#""resourceVersion":""#);
     out.extend_from_slice(revision.to_string().as_bytes());
     out.push(b'"');
     if rest.first() != Some(&b'}') {
         out.push(b',');
     }
-    OPENING.len()
+    STORED_PREFIX.len()
 }
 
-/// Decodes a stored value and adds its resourceVersion, as a client sees it.
+/// Decodes a stored value and adds its resourceVersion. The result is the object that a client sees.
 ///
 /// # Errors
 /// If the bytes are not JSON, which means that they were not written by [`encode`].
@@ -164,7 +165,7 @@ mod tests {
             let parsed: Value = serde_json::from_slice(&served).unwrap();
             prop_assert_eq!(&parsed, &object);
             prop_assert_eq!(decode(&encode(&object), revision).unwrap(), object);
-            prop_assert!(served.len() <= encode(&parsed).len() + SPLICE_BYTES_MAX);
+            prop_assert!(served.len() <= encode(&parsed).len() + REVISION_FIELD_BYTES_MAX);
         }
     }
 }

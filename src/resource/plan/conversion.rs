@@ -10,7 +10,8 @@ use crate::resource::request::{Request, Status};
 use crate::store::View;
 
 /// If one of Kagero's components sends a request without an API version, returns `kind` in the version in which the
-/// object is stored. Otherwise returns `kind` unchanged. The components change only metadata, so they need no conversion.
+/// object is stored. Otherwise returns `kind` unchanged. Such requests change only metadata, so they need no
+/// conversion.
 pub(super) fn in_stored_version(view: &View, request: &Request, kind: AnyKind) -> AnyKind {
     let AnyKind::Custom(resource) = kind else {
         return kind;
@@ -37,27 +38,28 @@ pub(super) fn to_request_version(
         return Ok(object);
     }
     let mut object = convert(ctx, object, &ctx.kind.api_version())?;
-    resource.complete(&mut object);
+    resource.normalize_converted(&mut object);
     Ok(object)
 }
 
-/// Returns the bytes to store for `object`. `value` is the same object, already encoded in the request's version.
+/// Returns the bytes to store for `object`. `encoded` is the same object, already encoded in the request's version.
 pub(super) fn encode_for_store(
     ctx: &Context<'_>,
     object: &Value,
-    value: &Bytes,
+    encoded: &Bytes,
 ) -> Result<Bytes, Status> {
     let Some(resource) = ctx.kind.rules.custom else {
-        return Ok(value.clone());
+        return Ok(encoded.clone());
     };
     if resource.has_converter() && ctx.request.is_internal() {
-        return Ok(value.clone());
+        return Ok(encoded.clone());
     }
-    let stored = convert(ctx, object.clone(), &resource.storage_version())?;
-    Ok(codec::encode(&stored))
+    let in_storage_version = convert(ctx, object.clone(), &resource.storage_version())?;
+    Ok(codec::encode(&in_storage_version))
 }
 
-/// Converts an object to another version of its custom resource.
+/// Converts an object to another version of its custom resource. If that needs a conversion webhook that has not
+/// answered yet, records the question for the webhook and returns an error.
 pub(super) fn convert(
     ctx: &Context<'_>,
     mut object: Value,
@@ -76,7 +78,7 @@ pub(super) fn convert(
         return Err(Status::awaiting_webhook());
     };
     let objects = [object];
-    let (id, uid) = answers.identify("conversion", &json!([api_version, objects]));
+    let (id, uid) = answers.question_id_and_uid("conversion", &json!([api_version, objects]));
     let Some(answer) = answers.answer(id) else {
         let question = resource.conversion_request(&objects, Some(api_version), (id, &uid));
         ctx.questions.borrow_mut().extend(question);

@@ -1,4 +1,4 @@
-//! POST requests, which create an object.
+//! Plans POST requests, which create an object.
 
 use std::cmp::Reverse;
 
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use super::super::kinds::registry;
 use super::super::request::names;
 use super::super::request::time;
-use super::super::request::{MANIFESTS, Plan, Splice, Stamp, Status};
+use super::super::request::{MANIFESTS_USER, Plan, PlanInputs, ReplyRevision, Status};
 use super::super::schema;
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::ingress::CLASS_ANNOTATION;
 use super::super::validate::{self, Causes};
 use super::codec;
-use super::decode::{Decoded, Managed};
+use super::decode::{Decoded, ManagedFieldsSource};
 use super::escalation;
 use super::unsupported_fields;
 use super::{
@@ -25,55 +25,59 @@ use crate::store::{Compare, Operation, Transaction};
 /// How many random names are tried for `generateName`, as in Kubernetes. If all are taken, the client must try again.
 const GENERATE_ATTEMPTS_MAX: usize = 8;
 
-pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+pub(super) fn plan(
+    ctx: &Context<'_>,
+    body: &Value,
+    inputs: &mut PlanInputs<'_>,
+) -> Result<Plan, Status> {
     let mut decoded = ctx.decode(body)?;
-    ctx.match_namespace(&mut decoded.object)?;
+    ctx.check_or_fill_namespace(&mut decoded.object)?;
     if non_empty_str(&decoded.object["metadata"]["resourceVersion"]).is_some() {
         let message = "resourceVersion should not be set on objects to be created";
         return Err(Status::bad_request(message));
     }
-    create(ctx, decoded, stamp)
+    create(ctx, decoded, inputs)
 }
 
 /// Creates a decoded object.
 pub(super) fn create(
     ctx: &Context<'_>,
     decoded: Decoded,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     let mut object = decoded.object;
-    generate_name(ctx, &mut object, stamp);
-    let mut compare = require_active_namespace(ctx, &object)?;
-    compare.extend(definitions::require_active_definition(ctx)?);
-    stamp_metadata(ctx, &mut object, stamp);
-    let field_warnings = apply_defaults(ctx, &mut object, stamp)?;
-    let mut object = run_mutating_webhooks(ctx, object, stamp)?;
+    generate_name(ctx, &mut object, inputs);
+    let mut comparisons = require_active_namespace(ctx, &object)?;
+    comparisons.extend(definitions::require_active_definition(ctx)?);
+    set_server_metadata(ctx, &mut object, inputs);
+    let field_warnings = apply_defaults(ctx, &mut object, inputs)?;
+    let mut object = run_mutating_webhooks(ctx, object, inputs)?;
     let mut causes = Causes::default();
     ctx.check_object(&object, None, &mut causes);
-    check_new(ctx, &object, &mut causes);
+    check_create_rules(ctx, &object, &mut causes);
     let unsupported_warnings = unsupported_fields::check(ctx.kind, &object, None, &mut causes);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
     check_dependencies(ctx, &object, name)?;
-    let allocated = allocation::allocate(ctx, &mut object, None, stamp)?;
+    let allocated = allocation::allocate(ctx, &mut object, None, inputs)?;
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    compare.extend(account_unchanged_guard(ctx, &object));
+    comparisons.extend(account_unchanged_guard(ctx, &object));
     let key = ctx.kind.key(ctx.namespace(), name);
     if ctx.view.get(&key).is_some() {
         return Err(Status::already_exists(ctx.kind, name));
     }
-    let admitted = admission::admit(ctx, &object, None, stamp)?;
+    let admitted = admission::admit(ctx, &object, None, inputs)?;
     webhooks::validate(ctx, &object, &Value::Null)?;
-    let range_changes = pod_range::allocate(ctx, &mut object);
-    definitions::establish(ctx, &mut object, stamp.now);
-    if let Managed::Applied(fields) = decoded.managed {
+    let pod_range_changes = pod_range::allocate(ctx, &mut object);
+    definitions::establish(ctx, &mut object, inputs.now);
+    if let ManagedFieldsSource::Applied(fields) = decoded.managed {
         super::managed_fields::set_owners(&mut object, fields);
     }
     let value = codec::encode(&object);
     super::check_size(value.len(), super::OBJECT_BYTES_MAX)?;
-    compare.push(Compare {
+    comparisons.push(Compare {
         key: key.clone(),
         mod_revision: 0,
     });
@@ -82,12 +86,12 @@ pub(super) fn create(
         value: conversion::encode_for_store(ctx, &object, &value)?,
     };
     let mut transactions = vec![Transaction {
-        compare,
+        compare: comparisons,
         operations: vec![put],
     }];
-    super::add_changes(&mut transactions, range_changes);
+    super::add_changes(&mut transactions, pod_range_changes);
     allocated.add_to(&mut transactions);
-    let mut reply = super::reply(201, value, Some(Splice::Committed));
+    let mut reply = super::reply(201, value, Some(ReplyRevision::Committed));
     reply.warnings = decoded.warnings;
     reply.warnings.extend(field_warnings);
     reply.warnings.extend(unsupported_warnings);
@@ -96,30 +100,30 @@ pub(super) fn create(
         .extend(admitted.add_to(ctx, &mut transactions));
     reply.warnings.extend(missing_account_warning(ctx, &object));
     // A conflict is safe to retry. If the name is taken or the namespace is gone by then, the new plan reports the error.
-    Ok(ctx.finish(transactions, reply, None, true))
+    Ok(ctx.build_plan(transactions, reply, None, true))
 }
 
 /// Fills in what the client has left out. Returns warnings about fields that the client may not set.
 fn apply_defaults(
     ctx: &Context<'_>,
     object: &mut Value,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<Vec<String>, Status> {
     let field_warnings = registration::restore(ctx, object, None);
     let rules = &ctx.kind.rules;
-    if !rules.status_on_create {
+    if !rules.allows_status_on_create {
         remove(object, "status");
     }
-    (rules.default)(object);
+    (rules.set_defaults)(object);
     admission::set_defaults(ctx, object)?;
     prepare(ctx, object);
-    run_admission_plugins(ctx, object, stamp)?;
+    run_admission_plugins(ctx, object, inputs)?;
     Ok(field_warnings)
 }
 
 /// Sets the initial values of a new object. The fields of the status start with Go's zero values, as in Kubernetes.
 pub(super) fn prepare(ctx: &Context<'_>, object: &mut Value) {
-    (ctx.kind.rules.prepare)(object);
+    (ctx.kind.rules.prepare_for_create)(object);
     // If the control plane creates an object with a status, that status is kept as it is.
     if object["status"].is_null() || !ctx.request.is_internal() {
         complete_status(ctx, object);
@@ -147,10 +151,10 @@ pub(super) fn complete_status(ctx: &Context<'_>, object: &mut Value) {
 fn run_admission_plugins(
     ctx: &Context<'_>,
     object: &mut Value,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<(), Status> {
-    default_ingress_class(ctx, object);
-    account::apply_service_account(ctx, object, stamp);
+    set_default_ingress_class(ctx, object);
+    account::apply_service_account(ctx, object, inputs);
     claims::choose_class(ctx, object);
     priority::admit(ctx, object)?;
     runtime_class::admit(ctx, object)?;
@@ -161,7 +165,7 @@ fn run_admission_plugins(
 fn run_mutating_webhooks(
     ctx: &Context<'_>,
     object: Value,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<Value, Status> {
     const SERVER_FIELDS: [&str; 5] = [
         "name",
@@ -176,13 +180,13 @@ fn run_mutating_webhooks(
         for field in SERVER_FIELDS {
             copy_field(&mut object["metadata"], &server_metadata, field);
         }
-        apply_defaults(ctx, &mut object, stamp)?;
+        apply_defaults(ctx, &mut object, inputs)?;
         Ok(object)
     })
 }
 
 /// Checks the rules that apply only to new objects.
-fn check_new(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
+fn check_create_rules(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
     if ctx.kind.built_in_kind() == "Pod"
         && is_non_empty_list(&object["spec"]["ephemeralContainers"])
     {
@@ -196,16 +200,16 @@ fn check_new(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Generates a missing name from `generateName`, if possible one that is free.
-fn generate_name(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) {
+/// If the object has no name, generates a name from `generateName`. Tries several times to find an unused name.
+fn generate_name(ctx: &Context<'_>, object: &mut Value, inputs: &mut PlanInputs<'_>) {
     let metadata = &mut object["metadata"];
     if non_empty_str(&metadata["name"]).is_some() {
         return;
     }
-    let Some(base) = non_empty_str(&metadata["generateName"]).map(str::to_owned) else {
+    let Some(name_prefix) = non_empty_str(&metadata["generateName"]).map(str::to_owned) else {
         return;
     };
-    let mut candidate = names::generate(&base, stamp.entropy);
+    let mut candidate = names::generate(&name_prefix, inputs.entropy);
     for _ in 1..GENERATE_ATTEMPTS_MAX {
         if ctx
             .view
@@ -214,7 +218,7 @@ fn generate_name(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) {
         {
             break;
         }
-        candidate = names::generate(&base, stamp.entropy);
+        candidate = names::generate(&name_prefix, inputs.entropy);
     }
     metadata["name"] = candidate.into();
 }
@@ -227,11 +231,12 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
     };
     let kind = registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
     let key = kind.key(None, namespace);
-    let (Some(record), Some(current)) = (ctx.view.get(&key), ctx.namespace_object()?) else {
+    let (Some(record), Some(namespace_object)) = (ctx.view.get(&key), ctx.namespace_object()?)
+    else {
         return Err(Status::not_found(kind, namespace));
     };
-    let is_terminating = current["status"]["phase"] == "Terminating"
-        || !current["metadata"]["deletionTimestamp"].is_null();
+    let is_terminating = namespace_object["status"]["phase"] == "Terminating"
+        || !namespace_object["metadata"]["deletionTimestamp"].is_null();
     if is_terminating {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         return Err(Status::namespace_terminating(ctx.kind, name, namespace));
@@ -247,7 +252,7 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
 /// The account `default` always counts as existing. A controller creates `default` in every new namespace, and a pod
 /// that is created before the controller has run must not fail.
 fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> {
-    let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
+    let spec = object.pointer(ctx.kind.rules.pod_spec_pointer?)?;
     let account = non_empty_str(&spec["serviceAccountName"])?;
     let kind = registry::find("", "v1", "serviceaccounts")?;
     let exists =
@@ -258,7 +263,7 @@ fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> 
 /// A comparison that makes the commit fail if the ServiceAccount of the object's pods is created, changed or deleted in
 /// the meantime.
 fn account_unchanged_guard(ctx: &Context<'_>, object: &Value) -> Option<Compare> {
-    let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
+    let spec = object.pointer(ctx.kind.rules.pod_spec_pointer?)?;
     let account = non_empty_str(&spec["serviceAccountName"]).filter(|name| *name != "default")?;
     let key = registry::find("", "v1", "serviceaccounts")?.key(ctx.namespace(), account);
     let mod_revision = ctx.view.get(&key).map_or(0, |record| record.mod_revision);
@@ -288,7 +293,7 @@ fn require_account(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(), 
 /// because no pods can be created until the ServiceAccount exists.
 fn missing_account_warning(ctx: &Context<'_>, object: &Value) -> Option<String> {
     let account = missing_account(ctx, object)?;
-    let path = ctx.kind.rules.pod_spec?.trim_start_matches('/');
+    let path = ctx.kind.rules.pod_spec_pointer?.trim_start_matches('/');
     let path = path.replace('/', ".");
     Some(format!(
         "{path}.serviceAccountName: serviceaccount {account:?} not found; pods are refused until it exists"
@@ -296,32 +301,32 @@ fn missing_account_warning(ctx: &Context<'_>, object: &Value) -> Option<String> 
 }
 
 /// Sets the cluster's default IngressClass on an Ingress that has no class, like Kubernetes' admission. If several
-/// classes are marked as default, the newest class is used.
-fn default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
+/// classes are marked as default, the newest class is used. Among equally new classes, the first name wins.
+fn set_default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
     const IS_DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
     let has_class = !object["spec"]["ingressClassName"].is_null()
         || !object["metadata"]["annotations"][CLASS_ANNOTATION].is_null();
     if ctx.kind.built_in_kind() != "Ingress" || has_class {
         return;
     }
-    let classes = registry::find("networking.k8s.io", "v1", "ingressclasses");
-    let classes = classes
+    let class_kind = registry::find("networking.k8s.io", "v1", "ingressclasses");
+    let key_prefix = class_kind
         .expect("IngressClass is in the registry")
         .key_prefix(None);
-    let defaults = ctx.view.range(&classes).filter_map(|(_, record)| {
+    let default_classes = ctx.view.range(&key_prefix).filter_map(|(_, record)| {
         let class: Value = serde_json::from_slice(&record.value).ok()?;
         let meta = &class["metadata"];
         let is_default = meta["annotations"][IS_DEFAULT_CLASS] == "true";
         let text = |field: &str| meta[field].as_str().unwrap_or_default().to_owned();
         is_default.then(|| (text("creationTimestamp"), Reverse(text("name"))))
     });
-    if let Some((_, Reverse(name))) = defaults.max() {
+    if let Some((_, Reverse(name))) = default_classes.max() {
         object["spec"]["ingressClassName"] = name.into();
     }
 }
 
-/// Sets the metadata that only the server may set.
-fn stamp_metadata(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) {
+/// Sets the metadata that only the server may set. Only the user [`MANIFESTS_USER`] may choose the UID.
+fn set_server_metadata(ctx: &Context<'_>, object: &mut Value, inputs: &mut PlanInputs<'_>) {
     let metadata = &mut object["metadata"];
     for field in [
         "deletionGracePeriodSeconds",
@@ -331,12 +336,12 @@ fn stamp_metadata(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) 
     ] {
         remove(metadata, field);
     }
-    let keeps_uid = non_empty_str(&metadata["uid"]).is_some() && ctx.request.user == MANIFESTS;
+    let keeps_uid = non_empty_str(&metadata["uid"]).is_some() && ctx.request.user == MANIFESTS_USER;
     if !keeps_uid {
-        metadata["uid"] = names::uid(stamp.entropy).into();
+        metadata["uid"] = names::uid(inputs.entropy).into();
     }
-    metadata["creationTimestamp"] = time::text(stamp.now).into();
-    if ctx.kind.rules.generation {
+    metadata["creationTimestamp"] = time::text(inputs.now).into();
+    if ctx.kind.rules.has_generation {
         metadata["generation"] = json!(1);
     }
 }

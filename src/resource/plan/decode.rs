@@ -1,8 +1,8 @@
 //! Decodes a request body into an object of a known type: sets apiVersion and kind, checks the fields, and normalises
 //! them.
 //!
-//! The normal form is the same as after Kubernetes' typed decoding: no nulls, unknown fields, managedFields or
-//! redundant zeros; quantities as strings; times in UTC; base64 on one line.
+//! The result is the same as after Kubernetes' typed decoding. It has no nulls, unknown fields, managedFields or
+//! redundant zeros. Quantities are strings, times are in UTC, and base64 texts are on one line.
 
 use serde_json::{Map, Value, json};
 
@@ -21,12 +21,12 @@ use super::Context;
 pub(super) struct Decoded {
     pub object: Value,
     pub warnings: Vec<String>,
-    pub managed: Managed,
+    pub managed: ManagedFieldsSource,
 }
 
 /// The source of `metadata.managedFields` after the write.
 #[derive(Default)]
-pub(super) enum Managed {
+pub(super) enum ManagedFieldsSource {
     /// The client did not send the field.
     #[default]
     Absent,
@@ -36,8 +36,8 @@ pub(super) enum Managed {
     Applied(Value),
 }
 
-impl Managed {
-    /// The value for a write to a subresource, where a list sent by the client is ignored.
+impl ManagedFieldsSource {
+    /// Drops a list that the client sent, because a write to a subresource ignores that list.
     pub(super) fn for_subresource(self) -> Self {
         match self {
             Self::Sent(_) => Self::Absent,
@@ -58,21 +58,21 @@ impl Context<'_> {
         self.decode_as(body, &self.request.options.field_validation)
     }
 
-    /// Decodes an object that a webhook has changed. Unknown fields that the webhook added cause no warning for the
-    /// client.
+    /// Decodes an object that was changed on the server, by a webhook or by server-side apply. Unknown fields cause no
+    /// warning for the client.
     pub(super) fn decode_patched(&self, body: &Value) -> Result<Value, Status> {
         Ok(self.decode_as(body, "Ignore")?.object)
     }
 
-    fn decode_as(&self, body: &Value, validation: &str) -> Result<Decoded, Status> {
+    fn decode_as(&self, body: &Value, field_validation: &str) -> Result<Decoded, Status> {
         let api_version = self.kind.api_version();
         let expected_type = ExpectedType {
             api_version: &api_version,
             kind: self.kind.kind,
         };
         let decoded = match self.kind.rules.custom {
-            Some(resource) => decode_custom(body, resource, &expected_type, validation)?,
-            None => decode(body, &expected_type, validation)?,
+            Some(resource) => decode_custom(body, resource, &expected_type, field_validation)?,
+            None => decode(body, &expected_type, field_validation)?,
         };
         // The size is checked before validation, because an object that is too large cannot be stored anyway. The limit
         // includes the reserve for the status, because a client may send back a stored object with a long status.
@@ -102,14 +102,15 @@ impl Context<'_> {
                 .map(|ty| strict::check(&config, ty))
                 .unwrap_or_default(),
         };
-        let validation = match &*self.request.options.field_validation {
+        let field_validation = match &*self.request.options.field_validation {
             "Ignore" => "Warn",
             other => other,
         };
-        let unknown = apply_field_validation(problems, &expected_type, validation)?;
-        match unknown
+        let warnings = apply_field_validation(problems, &expected_type, field_validation)?;
+        // Each warning has the path of an unknown field in double quotes.
+        match warnings
             .first()
-            .and_then(|unknown| unknown.split('"').nth(1))
+            .and_then(|warning| warning.split('"').nth(1))
         {
             Some(path) => {
                 let why = format!(".{path}: field not declared in schema");
@@ -120,28 +121,29 @@ impl Context<'_> {
     }
 
     /// Checks that the object's name and namespace match the URL path. A missing name or namespace is taken from the path.
-    pub(super) fn match_path(&self, object: &mut Value) -> Result<(), Status> {
+    pub(super) fn check_or_fill_name(&self, object: &mut Value) -> Result<(), Status> {
         let metadata = &mut object["metadata"];
         let name = self.name()?;
         match non_empty_str(&metadata["name"]) {
             None => metadata["name"] = name.into(),
-            Some(given) if given == name => {}
-            Some(given) => {
+            Some(in_body) if in_body == name => {}
+            Some(in_body) => {
                 return Err(Status::bad_request(format!(
-                    "the name of the object ({given}) does not match the name on the URL ({name})"
+                    "the name of the object ({in_body}) does not match the name on the URL ({name})"
                 )));
             }
         }
-        self.match_namespace(object)
+        self.check_or_fill_namespace(object)
     }
 
-    /// Checks that the object's namespace is the one in the path.
-    pub(super) fn match_namespace(&self, object: &mut Value) -> Result<(), Status> {
+    /// Checks that the object's namespace matches the URL path. A missing namespace is taken from the path. If the path
+    /// has no namespace, the object's namespace is removed.
+    pub(super) fn check_or_fill_namespace(&self, object: &mut Value) -> Result<(), Status> {
         let metadata = &mut object["metadata"];
-        let given = non_empty_str(&metadata["namespace"]);
-        match (self.namespace(), given) {
+        let in_body = non_empty_str(&metadata["namespace"]);
+        match (self.namespace(), in_body) {
             (None, _) => remove(metadata, "namespace"),
-            (Some(namespace), Some(given)) if given != namespace => {
+            (Some(namespace), Some(in_body)) if in_body != namespace => {
                 return Err(Status::bad_request(
                     "the namespace of the provided object does not match the namespace sent on the request",
                 ));
@@ -174,16 +176,16 @@ fn decode_custom(
     body: &Value,
     resource: &custom::Resource,
     expected_type: &ExpectedType<'_>,
-    validation: &str,
+    field_validation: &str,
 ) -> Result<Decoded, Status> {
     let mut object = copy_with_type(body, expected_type)?;
     let managed = sent_managed_fields(&object);
     let mut problems = normalize_metadata(&mut object["metadata"]);
-    let unknown = resource.normalize(&mut object);
+    let unknown_field_messages = resource.normalize(&mut object);
     problems.extend(unknown_fields(
-        unknown.map_err(|exceeded| Status::too_large(exceeded.to_string()))?,
+        unknown_field_messages.map_err(|exceeded| Status::too_large(exceeded.to_string()))?,
     ));
-    let warnings = apply_field_validation(problems, expected_type, validation)?;
+    let warnings = apply_field_validation(problems, expected_type, field_validation)?;
     Ok(Decoded {
         object,
         warnings,
@@ -201,23 +203,24 @@ fn unknown_fields(messages: Vec<String>) -> impl Iterator<Item = Problem> {
 }
 
 /// The `managedFields` that a client sent.
-fn sent_managed_fields(object: &Value) -> Managed {
+fn sent_managed_fields(object: &Value) -> ManagedFieldsSource {
     match &object["metadata"]["managedFields"] {
-        Value::Null => Managed::Absent,
-        fields => Managed::Sent(fields.clone()),
+        Value::Null => ManagedFieldsSource::Absent,
+        fields => ManagedFieldsSource::Sent(fields.clone()),
     }
 }
 
-/// Decodes a body. `validation` is the query parameter `fieldValidation`.
+/// Decodes a body of a built-in kind. `field_validation` is the query parameter `fieldValidation`.
 pub(super) fn decode(
     body: &Value,
     expected_type: &ExpectedType<'_>,
-    validation: &str,
+    field_validation: &str,
 ) -> Result<Decoded, Status> {
     let mut object = copy_with_type(body, expected_type)?;
     let mut warnings = Vec::new();
     if let Some(ty) = schema::root(expected_type.api_version, expected_type.kind) {
-        warnings = apply_field_validation(strict::check(&object, ty), expected_type, validation)?;
+        warnings =
+            apply_field_validation(strict::check(&object, ty), expected_type, field_validation)?;
         normalize_fields(&mut object, ty);
         prune(&mut object, ty);
     }
@@ -262,13 +265,13 @@ fn set_or_check_type_field(
 fn apply_field_validation(
     problems: Vec<Problem>,
     expected_type: &ExpectedType<'_>,
-    validation: &str,
+    field_validation: &str,
 ) -> Result<Vec<String>, Status> {
-    if !matches!(validation, "" | "Ignore" | "Warn" | "Strict") {
+    if !matches!(field_validation, "" | "Ignore" | "Warn" | "Strict") {
         let mut causes = Causes::default();
         causes.not_supported(
             "fieldValidation",
-            &json!(validation),
+            &json!(field_validation),
             &["Ignore", "Strict", "Warn"],
         );
         return Err(Status::invalid_as(
@@ -290,22 +293,23 @@ fn apply_field_validation(
         let message = format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}");
         Err(Status::bad_request(message))
     };
-    if let Some(wrong) = problems
+    if let Some(type_problem) = problems
         .iter()
         .find(|problem| problem.kind == ProblemKind::WrongType)
     {
-        return refuse(&wrong.message);
+        return refuse(&type_problem.message);
     }
-    let unknown: Vec<String> = problems
+    let unknown_field_messages: Vec<String> = problems
         .into_iter()
         .map(|problem| problem.message)
         .collect();
-    match validation {
-        "Strict" if !unknown.is_empty() => {
-            refuse(&format!("strict decoding error: {}", unknown.join(", ")))
-        }
+    match field_validation {
+        "Strict" if !unknown_field_messages.is_empty() => refuse(&format!(
+            "strict decoding error: {}",
+            unknown_field_messages.join(", ")
+        )),
         "Ignore" => Ok(Vec::new()),
-        _ => Ok(unknown),
+        _ => Ok(unknown_field_messages),
     }
 }
 
@@ -322,8 +326,8 @@ impl From<super::super::patch::PatchError> for Status {
     }
 }
 
-/// The resourceVersion in a client's object, if there is one.
-pub(super) fn claimed_revision<'a>(
+/// The resourceVersion in a client's object. Returns `None` if it is missing or "0".
+pub(super) fn sent_resource_version<'a>(
     kind: &Row<'_>,
     name: &str,
     object: &'a Value,

@@ -26,12 +26,13 @@ pub(super) fn require_active_definition(ctx: &Context<'_>) -> Result<Option<Comp
         let message = "create not allowed while custom resource definition is terminating";
         return Err(Status::new(405, "MethodNotAllowed", message));
     }
-    let key = format!("{}/{}", custom::DEFINITIONS, ctx.kind.prefix());
+    let key = format!("{}/{}", custom::DEFINITIONS, ctx.kind.qualified_plural());
     let mod_revision = ctx.view.get(&key).map_or(0, |record| record.mod_revision);
     Ok(Some(Compare { key, mod_revision }))
 }
 
-/// Accepts the names of a definition unless another definition uses them, and records the storage version.
+/// Fills in the status of a definition. Accepts its names unless another definition uses them, sets the conditions
+/// `NamesAccepted` and `Established`, and records the storage version.
 pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
     if ctx.kind.built_in_kind() != "CustomResourceDefinition" {
         return;
@@ -41,14 +42,14 @@ pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
     let names = object["spec"]["names"].clone();
     let version = custom::definition_rules::storage_version(object);
     let status = &mut object["status"];
-    let accepted = match &conflict {
+    let names_condition = match &conflict {
         None => {
             status["acceptedNames"] = names;
             condition("NamesAccepted", true, "NoConflicts", "no conflicts found")
         }
         Some((reason, message)) => condition("NamesAccepted", false, reason, message),
     };
-    update_condition(status, accepted, &now);
+    update_condition(status, names_condition, &now);
     if conflict.is_none() {
         let message = "the initial names have been accepted";
         update_condition(
@@ -77,7 +78,7 @@ pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
 
 /// Adds [`CLEANUP_FINALIZER`] to a definition that is being deleted. The finalizer keeps the definition until a
 /// controller has deleted all objects of the defined kind.
-pub(super) fn keep_until_empty(object: &mut Value, now: Timestamp) {
+pub(super) fn add_cleanup_finalizer(object: &mut Value, now: Timestamp) {
     if !object["metadata"]["deletionTimestamp"].is_null() {
         return;
     }
@@ -91,23 +92,23 @@ pub(super) fn keep_until_empty(object: &mut Value, now: Timestamp) {
     update_condition(&mut object["status"], terminating, &time::text(now));
 }
 
-fn condition(name: &str, is_true: bool, reason: &str, message: &str) -> Value {
+fn condition(condition_type: &str, is_true: bool, reason: &str, message: &str) -> Value {
     let status = if is_true { "True" } else { "False" };
-    json!({"type": name, "status": status, "reason": reason, "message": message})
+    json!({"type": condition_type, "status": status, "reason": reason, "message": message})
 }
 
 /// Sets a condition. Its `lastTransitionTime` is kept if its status has not changed.
 fn update_condition(status: &mut Value, mut condition: Value, now: &str) {
     let conditions = status["conditions"].as_array().into_iter().flatten();
-    let before = conditions
+    let previous = conditions
         .into_iter()
         .find(|other| other["type"] == condition["type"]);
-    let before = before.filter(|before| before["status"] == condition["status"]);
-    condition["lastTransitionTime"] = match before {
-        Some(before) => before["lastTransitionTime"].clone(),
+    let previous = previous.filter(|previous| previous["status"] == condition["status"]);
+    condition["lastTransitionTime"] = match previous {
+        Some(previous) => previous["lastTransitionTime"].clone(),
         None => now.into(),
     };
-    if before != Some(&condition) {
+    if previous != Some(&condition) {
         set_condition(status, condition);
     }
 }
@@ -129,9 +130,9 @@ fn find_name_conflict(ctx: &Context<'_>, object: &Value) -> Option<(&'static str
     let group = group.as_str().unwrap_or_default();
     custom::definitions_in_group(ctx.view, group).find_map(|(name, other)| {
         let is_other = object["metadata"]["name"] != name;
-        let (reason, name) = own_names
+        let (reason, taken_name) = own_names
             .find_conflict(&other.names())
             .filter(|_| is_other && other.established)?;
-        Some((reason, format!("{name:?} is already in use")))
+        Some((reason, format!("{taken_name:?} is already in use")))
     })
 }

@@ -8,7 +8,9 @@ use super::super::cache::pods;
 use super::super::kinds::registry::Row;
 use super::super::request::status::success;
 use super::super::request::time;
-use super::super::request::{Deletion, Plan, PlannedReply, Precondition, Splice, Status, Verb};
+use super::super::request::{
+    Deletion, Plan, PlannedReply, Precondition, ReplyRevision, Status, Verb,
+};
 use super::super::schema::json::{is_non_empty_list, non_empty_str, remove};
 use super::super::selector::Selector;
 use super::super::validate::Causes;
@@ -22,16 +24,17 @@ use super::update::has_finalizers;
 use super::webhooks;
 use crate::store::{Compare, Operation, Revision, Transaction};
 
-/// The maximum number of objects in one delete-collection. Pods are first marked as deleted, so 2,000 pods of 3 KB
-/// cause 6 MB of writes. A larger request is rejected, so that it never silently deletes only a part.
+/// The maximum number of objects that one request may delete. Each pod is first written again with a deletion
+/// timestamp, so 2,000 pods of 3 KB cause 6 MB of writes. A larger request is rejected, so that it never silently
+/// deletes only a part.
 pub(super) const DELETE_COLLECTION_OBJECTS_MAX: usize = 2_000;
 
 /// Kubernetes never deletes these namespaces.
 const PROTECTED_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
 /// The finalizer that keeps an owner until its dependents are gone.
-pub const FOREGROUND: &str = "foregroundDeletion";
+pub const FOREGROUND_FINALIZER: &str = "foregroundDeletion";
 /// The finalizer that keeps an owner until the owner references in its dependents are removed.
-pub const ORPHAN: &str = "orphan";
+pub const ORPHAN_FINALIZER: &str = "orphan";
 /// The grace period of a pod whose spec sets none, in seconds.
 const GRACE_SECONDS_DEFAULT: i64 = 30;
 
@@ -40,17 +43,17 @@ impl Deletion {
     /// types of the fields.
     pub fn from_options(options: &Value) -> (Self, bool) {
         let text = |value: &Value| non_empty_str(value).map(str::to_owned);
-        let given = &options["preconditions"];
+        let preconditions = &options["preconditions"];
         // `orphanDependents` is the old form of `propagationPolicy`, from when there were only two policies.
         let orphans = options["orphanDependents"].as_bool();
-        let policy = orphans.map(|orphans| if orphans { "Orphan" } else { "Background" });
+        let legacy_policy = orphans.map(|orphans| if orphans { "Orphan" } else { "Background" });
         let deletion = Self {
             grace_period_seconds: options["gracePeriodSeconds"].as_i64(),
             propagation_policy: text(&options["propagationPolicy"])
-                .or_else(|| policy.map(str::to_owned)),
+                .or_else(|| legacy_policy.map(str::to_owned)),
             precondition: Precondition {
-                uid: text(&given["uid"]),
-                resource_version: text(&given["resourceVersion"]),
+                uid: text(&preconditions["uid"]),
+                resource_version: text(&preconditions["resourceVersion"]),
             },
         };
         (deletion, is_non_empty_list(&options["dryRun"]))
@@ -68,7 +71,7 @@ enum Removal {
 
 pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Result<Plan, Status> {
     check_propagation_policy(deletion)?;
-    let stored = ctx.load()?;
+    let stored = ctx.load_stored()?;
     let name = ctx.name()?;
     check_preconditions(ctx.kind, name, &stored.object, stored.revision, deletion)?;
     if ctx.kind.built_in_kind() == "Namespace" && PROTECTED_NAMESPACES.contains(&name) {
@@ -84,13 +87,13 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
     match choose_removal(ctx, &stored.object, deletion, now) {
         Removal::Now => {
             let reply = reply_to_removal(ctx, name, &stored.object);
-            Ok(ctx.remove(stored, reply, is_conditional))
+            Ok(ctx.plan_remove(stored, reply, is_conditional))
         }
-        Removal::Later(object) => ctx.put(stored, &object, is_conditional),
+        Removal::Later(object) => ctx.plan_put(stored, &object, is_conditional),
     }
 }
 
-/// Refuses to delete the IPAddress of a Service.
+/// Refuses to delete an IPAddress that a Service still uses.
 fn refuse_if_address_in_use(ctx: &Context<'_>, name: &str, object: &Value) -> Result<(), Status> {
     let Some(service) = allocation::service_using(ctx.view, ctx.kind, object) else {
         return Ok(());
@@ -101,13 +104,15 @@ fn refuse_if_address_in_use(ctx: &Context<'_>, name: &str, object: &Value) -> Re
 }
 
 fn reply_to_removal(ctx: &Context<'_>, name: &str, object: &Value) -> PlannedReply {
-    if ctx.kind.rules.returns_deleted {
-        return super::reply(200, codec::encode(object), Some(Splice::Committed));
+    if ctx.kind.rules.returns_deleted_object {
+        return super::reply(200, codec::encode(object), Some(ReplyRevision::Committed));
     }
     let body = success(ctx.kind, name, object["metadata"]["uid"].as_str());
     super::reply(200, body, None)
 }
 
+/// Plans the deletion of all objects that match the request's selectors. If the request is planned again after a
+/// conflict, objects that were created after the first plan (`ctx.first_revision`) are skipped.
 pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let Verb::DeleteCollection {
         label_selector,
@@ -134,7 +139,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         let converted = match ctx.kind.rules.custom {
             Some(custom) if custom.has_converter() && !field_selector.is_empty() => {
                 match conversion::to_request_version(ctx, custom, object.clone()) {
-                    // Continue, to collect the webhook calls for all objects at once.
+                    // Go on to the next object, so that one pass collects the webhook calls for all objects.
                     Err(status) if status.is_awaiting_webhook() => continue,
                     converted => Some(converted?),
                 }
@@ -176,7 +181,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         }
     }
     let reply = super::reply(200, success(ctx.kind, "", None), None);
-    Ok(ctx.finish(transactions, reply, None, true))
+    Ok(ctx.build_plan(transactions, reply, None, true))
 }
 
 fn check_propagation_policy(deletion: &Deletion) -> Result<(), Status> {
@@ -206,12 +211,12 @@ fn check_preconditions(
 ) -> Result<(), Status> {
     let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
     let revision = revision.to_string();
-    let given = &deletion.precondition;
+    let preconditions = &deletion.precondition;
     for (field, expected, actual) in [
-        ("UID", &given.uid, uid),
+        ("UID", &preconditions.uid, uid),
         (
             "ResourceVersion",
-            &given.resource_version,
+            &preconditions.resource_version,
             revision.as_str(),
         ),
     ] {
@@ -232,31 +237,32 @@ fn choose_removal(
     now: Timestamp,
 ) -> Removal {
     let mut marked = object.clone();
-    // No objects depend on these kinds, and no controller would remove the finalizer.
+    // Events and IPAddresses have no dependents, and no controller would remove a policy's finalizer from them.
     if !matches!(ctx.kind.built_in_kind(), "Event" | "IPAddress") {
         set_policy_finalizer(&mut marked, effective_policy(ctx, object, deletion));
     }
     if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
-        definitions::keep_until_empty(&mut marked, now);
+        definitions::add_cleanup_finalizer(&mut marked, now);
     }
     if ctx.request.subresource.as_deref() == Some("eviction") {
         mark_evicted(&mut marked, now);
     }
     let is_deleting = !object["metadata"]["deletionTimestamp"].is_null();
-    let grace = if ctx.kind.built_in_kind() == "Pod" {
+    let grace_seconds = if ctx.kind.built_in_kind() == "Pod" {
         pod_grace_seconds(object, deletion)
     } else {
         0
     };
-    if grace == 0 && !has_finalizers(&marked) {
+    if grace_seconds == 0 && !has_finalizers(&marked) {
         return Removal::Now;
     }
     if is_deleting {
-        shorten_grace_period(&mut marked, grace, deletion);
+        shorten_grace_period(&mut marked, grace_seconds, deletion);
     } else {
         let metadata = &mut marked["metadata"];
-        metadata["deletionTimestamp"] = time::text(now + SignedDuration::from_secs(grace)).into();
-        metadata["deletionGracePeriodSeconds"] = grace.into();
+        metadata["deletionTimestamp"] =
+            time::text(now + SignedDuration::from_secs(grace_seconds)).into();
+        metadata["deletionGracePeriodSeconds"] = grace_seconds.into();
         if let Some(generation) = metadata["generation"].as_i64() {
             metadata["generation"] = json!(generation.saturating_add(1));
         }
@@ -267,7 +273,8 @@ fn choose_removal(
     Removal::Later(marked)
 }
 
-/// The propagation policy that the deletion names. If the deletion names none, the default policy of the kind.
+/// Returns the propagation policy that the deletion names, or else the default policy of the kind. The default does not
+/// apply to an object that has finalizers or is already being deleted.
 fn effective_policy<'a>(
     ctx: &Context<'_>,
     object: &Value,
@@ -286,8 +293,8 @@ fn effective_policy<'a>(
 /// dependents of a deleted owner. Without a policy the existing finalizers stay.
 fn set_policy_finalizer(object: &mut Value, policy: Option<&str>) {
     let finalizer = match policy {
-        Some("Foreground") => Some(FOREGROUND),
-        Some("Orphan") => Some(ORPHAN),
+        Some("Foreground") => Some(FOREGROUND_FINALIZER),
+        Some("Orphan") => Some(ORPHAN_FINALIZER),
         Some("Background") => None,
         _ => return,
     };
@@ -296,7 +303,8 @@ fn set_policy_finalizer(object: &mut Value, policy: Option<&str>) {
         .as_array()
         .cloned()
         .unwrap_or_default();
-    finalizers.retain(|finalizer| finalizer != FOREGROUND && finalizer != ORPHAN);
+    finalizers
+        .retain(|finalizer| finalizer != FOREGROUND_FINALIZER && finalizer != ORPHAN_FINALIZER);
     finalizers.extend(finalizer.map(Value::from));
     if finalizers.is_empty() {
         remove(metadata, "finalizers");
@@ -305,11 +313,9 @@ fn set_policy_finalizer(object: &mut Value, policy: Option<&str>) {
     }
 }
 
-/// The pod's grace period in seconds. It is zero if the pod was never bound to a node, or has finished.
-///
-/// The exception is a finished unique pod. A pod is unique if it must never run twice under one name, such as the pod
-/// of a StatefulSet. Its containers may still be stopping, so its name stays in use until its node confirms that all
-/// containers are gone.
+/// The pod's grace period in seconds. It is zero if the pod was never bound to a node, or has finished. A unique pod
+/// (one that must never run twice at once, such as a StatefulSet's) has a grace period even if it has finished. Its
+/// containers may still be stopping, so its name stays in use until its node confirms that all containers are gone.
 fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     let is_unbound = non_empty_str(&object["spec"]["nodeName"]).is_none();
     let is_finished = matches!(
@@ -319,16 +325,16 @@ fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     if is_unbound || is_finished && !is_unique(object) {
         return 0;
     }
-    let from_spec = object["spec"]["terminationGracePeriodSeconds"].as_i64();
+    let spec_seconds = object["spec"]["terminationGracePeriodSeconds"].as_i64();
     // A unique pod always waits for its node, even if its own grace period is zero.
-    let from_spec = from_spec.map(|from_spec| {
+    let spec_seconds = spec_seconds.map(|spec_seconds| {
         if is_unique(object) {
-            from_spec.max(1)
+            spec_seconds.max(1)
         } else {
-            from_spec
+            spec_seconds
         }
     });
-    let seconds = deletion.grace_period_seconds.or(from_spec);
+    let seconds = deletion.grace_period_seconds.or(spec_seconds);
     match seconds.unwrap_or(GRACE_SECONDS_DEFAULT) {
         // As in Kubernetes, a negative period means 1 s.
         ..0 => 1,
@@ -337,7 +343,7 @@ fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     }
 }
 
-/// The same as [`pods::is_unique`], for untyped objects.
+/// Whether the pod must never run twice at once. This is [`pods::is_unique`] for a pod in JSON form.
 fn is_unique(pod: &Value) -> bool {
     let owners = pod["metadata"]["ownerReferences"].as_array();
     let controller = owners.and_then(|all| all.iter().find(|owner| owner["controller"] == true));
@@ -348,17 +354,17 @@ fn is_unique(pod: &Value) -> bool {
 }
 
 /// Handles the deletion of an object that is already being deleted. The grace period can get shorter, but never longer.
-fn shorten_grace_period(marked: &mut Value, grace: i64, deletion: &Deletion) {
+fn shorten_grace_period(marked: &mut Value, grace_seconds: i64, deletion: &Deletion) {
     let metadata = &mut marked["metadata"];
-    let before = metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
-    let is_requested = deletion.grace_period_seconds.is_some() || grace == 0;
-    if !is_requested || grace >= before {
+    let old_seconds = metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
+    let is_requested = deletion.grace_period_seconds.is_some() || grace_seconds == 0;
+    if !is_requested || grace_seconds >= old_seconds {
         return;
     }
-    let end = metadata["deletionTimestamp"].as_str();
-    if let Some(end) = end.and_then(|end| end.parse::<Timestamp>().ok()) {
-        let sooner = end - SignedDuration::from_secs(before - grace);
-        metadata["deletionTimestamp"] = time::text(sooner).into();
-        metadata["deletionGracePeriodSeconds"] = grace.into();
+    let deadline = metadata["deletionTimestamp"].as_str();
+    if let Some(deadline) = deadline.and_then(|deadline| deadline.parse::<Timestamp>().ok()) {
+        let earlier_deadline = deadline - SignedDuration::from_secs(old_seconds - grace_seconds);
+        metadata["deletionTimestamp"] = time::text(earlier_deadline).into();
+        metadata["deletionGracePeriodSeconds"] = grace_seconds.into();
     }
 }

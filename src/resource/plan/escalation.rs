@@ -18,7 +18,7 @@ pub(super) fn check(
     object: &Value,
     stored: Option<&Value>,
 ) -> Result<(), Status> {
-    let Some(user) = ctx.limited_user() else {
+    let Some(user) = ctx.unprivileged_user() else {
         return Ok(());
     };
     if ctx.kind.built_in_kind() == "Service" {
@@ -34,6 +34,7 @@ pub(super) fn check(
     let namespace = ctx.namespace().unwrap_or_default();
     let policy = Policy::in_namespace(ctx.view, namespace);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    // The role that a binding refers to, or the object itself if it is a role.
     let role = if object["roleRef"].is_object() {
         deserialize_field(&object["roleRef"])?
     } else {
@@ -82,9 +83,10 @@ pub(super) fn check(
         .map_err(forbidden)
 }
 
-/// All nodes send traffic for a Service's `externalIPs` to the Service's pods, even if the address belongs to another
-/// server (CVE-2020-8554). So only a user who may update `services/status` can add such an address. That user can
-/// already divert traffic in the same way, by setting a load balancer address.
+/// Refuses a new address in a Service's `externalIPs`, unless the user may update `services/status`.
+///
+/// All nodes send the traffic for such an address to the Service's pods, even if the address belongs to another server
+/// (CVE-2020-8554). A user who may update the status can already divert traffic, by setting a load balancer address.
 fn check_external_ips(
     ctx: &Context<'_>,
     user: &User,
@@ -93,8 +95,8 @@ fn check_external_ips(
 ) -> Result<(), Status> {
     let addresses = |object: &Value| object["spec"]["externalIPs"].as_array().cloned();
     let old_ips = stored.and_then(addresses).unwrap_or_default();
-    let mut current_ips = addresses(object).into_iter().flatten();
-    let Some(added_ip) = current_ips.find(|address| !old_ips.contains(address)) else {
+    let mut new_ips = addresses(object).into_iter().flatten();
+    let Some(added_ip) = new_ips.find(|address| !old_ips.contains(address)) else {
         return Ok(());
     };
     if may_divert_traffic(ctx, user) {
@@ -117,9 +119,10 @@ fn may_divert_traffic(ctx: &Context<'_>, user: &User) -> bool {
 /// A port's number and protocol.
 type Port = (u64, String);
 
-/// A Service of type `LoadBalancer` receives the traffic for its ports on the nodes' addresses, even if another Service
-/// already uses the same port. So using a port of another namespace's Service needs the same permission as
-/// `externalIPs`.
+/// Refuses a new port that a Service of another namespace already uses, unless the user may update `services/status`.
+///
+/// A Service of type `LoadBalancer` receives the traffic for its ports on the nodes' addresses. So it could take over
+/// the traffic of the other Service.
 fn check_load_balancer_ports(
     ctx: &Context<'_>,
     user: &User,
@@ -180,6 +183,7 @@ fn load_balancer_ports(service: &Value) -> BTreeSet<Port> {
     }
 }
 
+/// The ports of a Service. `field` says which number of each port to use: `port` or `nodePort`.
 fn ports(service: &Value, field: &str) -> BTreeSet<Port> {
     let ports = service["spec"]["ports"].as_array().into_iter().flatten();
     let ports = ports.filter_map(|port| {
@@ -193,8 +197,8 @@ fn deserialize_field<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T,
     T::deserialize(value).map_err(|error| Status::bad_request(error.to_string()))
 }
 
-/// Whether only owner references and finalizers change, as during garbage collection. Labels must not change, because
-/// roles are aggregated by label.
+/// Whether only owner references and finalizers change, as during garbage collection. A change of labels does not count
+/// as harmless, because labels decide which roles are aggregated.
 fn is_garbage_collection_change(object: &Value, stored: &Value) -> bool {
     let stripped = |object: &Value| {
         let mut stripped = object.clone();

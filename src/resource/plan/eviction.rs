@@ -1,27 +1,32 @@
-//! Evictions, as sent by `kubectl drain`. An eviction deletes a pod if the pod's PodDisruptionBudget allows a disruption.
+//! Evictions, as sent by `kubectl drain`. An eviction deletes a pod if the pod's PodDisruptionBudget allows a
+//! disruption.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::kinds::registry;
 use super::super::request::time;
-use super::super::request::{Deletion, Plan, Stamp, Status};
+use super::super::request::{Deletion, Plan, PlanInputs, Status};
 use super::super::selector::Labels;
-use super::subresource_steps::{admit_posted, decode_as, set_created_reply};
-use super::{Context, Stored, add_changes, codec, delete};
+use super::subresource_steps::{admit_posted_object, decode_as, set_created_reply};
+use super::{Context, StoredObject, add_changes, codec, delete};
 use crate::store::{Compare, Operation};
 
-/// The seconds after which kubectl tries again.
+/// How long a client should wait before it repeats a refused eviction.
 const RETRY_AFTER_SECONDS: u32 = 10;
 const REFUSAL_MESSAGE: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
-pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+pub(super) fn plan(
+    ctx: &Context<'_>,
+    body: &Value,
+    inputs: &PlanInputs<'_>,
+) -> Result<Plan, Status> {
     let mut decoded = decode_as(ctx, body, "policy/v1", "Eviction")?;
-    ctx.match_path(&mut decoded.object)?;
-    decoded.object = admit_posted(ctx, decoded.object)?;
+    ctx.check_or_fill_name(&mut decoded.object)?;
+    decoded.object = admit_posted_object(ctx, decoded.object)?;
     let (deletion, dry_run) = Deletion::from_options(&decoded.object["deleteOptions"]);
-    let budget_update = take_from_budget(ctx, &ctx.load()?.object, stamp)?;
-    let mut plan = delete::plan(ctx, &deletion, stamp.now)?;
+    let budget_update = take_from_budget(ctx, &ctx.load_stored()?.object, inputs)?;
+    let mut plan = delete::plan(ctx, &deletion, inputs.now)?;
     if dry_run {
         plan.transactions.clear();
     }
@@ -32,12 +37,13 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result
     Ok(plan)
 }
 
-/// Subtracts one allowed disruption from the pod's budget, if the pod has a budget. A pod that is not running, or is
-/// already being deleted, does not count against the budget.
+/// Subtracts one allowed disruption from the pod's budget, if the pod has a budget. Returns the comparison and the
+/// write that update the budget. A pod that is not running, or is already being deleted, does not count against the
+/// budget.
 fn take_from_budget(
     ctx: &Context<'_>,
     pod: &Value,
-    stamp: &Stamp<'_>,
+    inputs: &PlanInputs<'_>,
 ) -> Result<Option<(Compare, Operation)>, Status> {
     let is_not_running = matches!(
         pod["status"]["phase"].as_str(),
@@ -46,7 +52,7 @@ fn take_from_budget(
     if is_not_running || !pod["metadata"]["deletionTimestamp"].is_null() {
         return Ok(None);
     }
-    let mut budgets = budgets_of(ctx, pod)?;
+    let mut budgets = budgets_selecting(ctx, pod)?;
     let Some(mut budget) = budgets.pop() else {
         return Ok(None);
     };
@@ -54,13 +60,14 @@ fn take_from_budget(
         let why = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
         return Err(Status::internal(why));
     }
-    let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+    let pod_name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let (object, mut status) = (&budget.object, budget.object["status"].clone());
     let number = |value: &Value| value.as_i64().unwrap_or(0);
     let (healthy, desired) = (
         number(&status["currentHealthy"]),
         number(&status["desiredHealthy"]),
     );
+    // A pod that is not ready is evicted without using the budget, if the policy says so or enough pods are healthy.
     if !is_ready(pod) {
         let always_allows = object["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
         if always_allows || desired > 0 && healthy >= desired {
@@ -82,9 +89,9 @@ fn take_from_budget(
         return Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS));
     }
     status["disruptionsAllowed"] = json!(allowed_disruptions - 1);
-    status["disruptedPods"][name] = time::text(stamp.now).into();
+    status["disruptedPods"][pod_name] = time::text(inputs.now).into();
     budget.object["status"] = status;
-    let compare = budget.compare();
+    let compare = budget.unchanged_guard();
     let put = Operation::Put {
         value: codec::encode(&budget.object),
         key: budget.key,
@@ -110,8 +117,9 @@ struct BudgetSpec {
     selector: Value,
 }
 
-/// The first two PodDisruptionBudgets that select the pod. A second budget already makes the eviction fail.
-fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
+/// The first two PodDisruptionBudgets that select the pod. Two are enough, because an eviction fails if the pod has
+/// more than one budget.
+fn budgets_selecting(ctx: &Context<'_>, pod: &Value) -> Result<Vec<StoredObject>, Status> {
     let kind = registry::find("policy", "v1", "poddisruptionbudgets");
     let kind = kind.expect("budgets are in the registry");
     let mut budgets = Vec::new();
@@ -120,9 +128,9 @@ fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
             continue;
         };
         // Validation has refused selectors that cannot be read.
-        let selector = Labels::of_json(&budget.spec.selector);
+        let selector = Labels::from_json(&budget.spec.selector);
         if selector.is_ok_and(|selector| selector.matches_json(&pod["metadata"]["labels"])) {
-            budgets.push(Stored {
+            budgets.push(StoredObject {
                 key: key.to_owned(),
                 object: super::parse(&record.value)?,
                 revision: record.mod_revision,

@@ -2,31 +2,34 @@
 
 use serde_json::Value;
 
-use super::super::apply::{Form, Managers, Writer};
+use super::super::apply::{Managers, ValueType, Writer};
 use super::super::schema::json::remove;
 use super::Context;
-use super::decode::Managed;
+use super::decode::ManagedFieldsSource;
 
-/// Updates the field owners of a changed object. Only objects that were written with server-side apply have owners.
+/// Updates the field owners of `object`, which replaces the stored object `current`. Only objects that were written
+/// with server-side apply have owners.
 pub(super) fn update(
     ctx: &Context<'_>,
     object: &mut Value,
     current: &Value,
-    managed: Managed,
+    source: ManagedFieldsSource,
     now: jiff::Timestamp,
 ) {
-    let stored = &current["metadata"]["managedFields"];
-    let managers = match managed {
-        Managed::Applied(fields) => {
+    let stored_owners = &current["metadata"]["managedFields"];
+    let managers = match source {
+        ManagedFieldsSource::Applied(fields) => {
             set_owners(object, fields);
             return;
         }
-        _ if stored.is_null() => return,
+        _ if stored_owners.is_null() => return,
         // If the client sends `[]`, the stored owners are kept. If it sends `[{}]`, all owners are removed.
-        Managed::Sent(fields) if fields.as_array().is_some_and(|list| !list.is_empty()) => {
+        ManagedFieldsSource::Sent(fields)
+            if fields.as_array().is_some_and(|list| !list.is_empty()) =>
+        {
             Managers::read(&fields)
         }
-        _ => Managers::read(stored),
+        _ => Managers::read(stored_owners),
     };
     if managers.is_empty() {
         return;
@@ -36,7 +39,7 @@ pub(super) fn update(
     managers.update(
         current,
         object,
-        Form::of(ctx.kind),
+        ValueType::of(ctx.kind),
         writer(ctx, &api_version, now),
     );
     set_owners(object, managers.to_json());
@@ -51,7 +54,7 @@ pub(super) fn set_owners(object: &mut Value, owners: Value) {
     }
 }
 
-/// The field manager of the request.
+/// Describes the author of the request for `metadata.managedFields`: its field manager, API version and subresource.
 pub(super) fn writer<'a>(
     ctx: &'a Context<'_>,
     api_version: &'a str,

@@ -3,40 +3,40 @@
 use serde_json::Value;
 
 use super::super::patch;
-use super::super::request::{PatchType, Plan, Stamp, Status};
+use super::super::request::{PatchType, Plan, PlanInputs, Status};
 use super::super::schema;
 use super::super::schema::json::non_empty_str;
 use super::super::validate::Causes;
 use super::decode::Decoded;
 use super::update::{check_preconditions, replace};
-use super::{Context, Stored, apply};
+use super::{Context, StoredObject, apply};
 
 pub(super) fn plan(
     ctx: &Context<'_>,
     patch_type: PatchType,
     body: &Value,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     if patch_type == PatchType::Apply {
-        return apply::plan(ctx, body, stamp);
+        return apply::plan(ctx, body, inputs);
     }
-    let stored = ctx.load()?;
+    let stored = ctx.load_stored()?;
     let mut decoded = apply_and_decode(ctx, &stored, patch_type, body)?;
-    ctx.match_path(&mut decoded.object)?;
+    ctx.check_or_fill_name(&mut decoded.object)?;
     check_preconditions(ctx, &stored, &decoded.object)?;
     replace(
         ctx,
         stored,
         decoded,
         is_conditional(patch_type, body),
-        stamp,
+        inputs,
     )
 }
 
 /// Applies the patch and decodes the result. If decoding fails, the error is 422 (invalid patch) instead of 400.
 pub(super) fn apply_and_decode(
     ctx: &Context<'_>,
-    stored: &Stored,
+    stored: &StoredObject,
     patch_type: PatchType,
     body: &Value,
 ) -> Result<Decoded, Status> {
@@ -58,10 +58,10 @@ pub(super) fn apply_and_decode(
     Ok(decoded)
 }
 
-/// Applies the patch to the stored object, as the client sees it.
+/// Converts the stored object to the form that the client sees, and applies the patch to that form.
 fn apply_to_stored(
     ctx: &Context<'_>,
-    stored: &Stored,
+    stored: &StoredObject,
     patch_type: PatchType,
     body: &Value,
 ) -> Result<Value, Status> {
@@ -71,10 +71,12 @@ fn apply_to_stored(
         translate(&mut current);
     }
     if ctx.request.is_internal() {
-        let ty = schema::root(&ctx.kind.api_version(), ctx.kind.kind);
-        return Ok(patch::apply_unlimited(ty, &current, patch_type, body)?);
+        let root_type = schema::root(&ctx.kind.api_version(), ctx.kind.kind);
+        return Ok(patch::apply_without_size_limits(
+            root_type, &current, patch_type, body,
+        )?);
     }
-    apply(
+    apply_patch(
         &ctx.kind.api_version(),
         ctx.kind.kind,
         &current,
@@ -84,7 +86,7 @@ fn apply_to_stored(
 }
 
 /// Applies a patch to an object of the given type.
-pub(super) fn apply(
+pub(super) fn apply_patch(
     api_version: &str,
     kind: &str,
     current: &Value,
@@ -100,8 +102,8 @@ pub(super) fn apply(
     )?)
 }
 
-/// Rejects server-side apply. Such a request gets here only for the subresource `scale`, and a `Scale` has no fields
-/// that several managers could own.
+/// Rejects server-side apply. Only a request for the subresource `scale` reaches this check with that patch type. A
+/// `Scale` has no fields that several managers could own.
 fn reject_server_side_apply(patch_type: PatchType) -> Result<(), Status> {
     if patch_type == PatchType::Apply {
         return Err(Status::unsupported_media_type(
@@ -112,7 +114,7 @@ fn reject_server_side_apply(patch_type: PatchType) -> Result<(), Status> {
     Ok(())
 }
 
-/// Whether the patch requires a certain revision of the object.
+/// Whether the patch requires a specific revision of the object.
 pub(super) fn is_conditional(patch_type: PatchType, body: &Value) -> bool {
     match patch_type {
         PatchType::Json => {

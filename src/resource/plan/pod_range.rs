@@ -21,15 +21,15 @@ use crate::store::{Compare, Operation};
 
 /// The store key of the record that maps ranges to nodes. The record is not an API object.
 const RECORD_KEY: &str = "kagero-pod-ranges/";
-/// At most 2^16 node ranges are used. No cluster has more nodes.
-const NODE_BITS_MAX: u32 = 16;
+/// The maximum number of bits in the index of a node's range. So there are at most 2^16 ranges; no cluster needs more.
+const RANGE_INDEX_BITS_MAX: u32 = 16;
 /// The last 1/32 of the ranges is reserved for Raft members, for example 8 of the 256 ranges of a /16. Otherwise an
 /// attacker with a stolen join token could register workers until no range is left for a member.
 const MEMBER_RESERVE_DIVISOR: u128 = 32;
 /// The two fields of a Node's spec: `podCIDR` holds the first range, and `podCIDRs` holds all ranges.
 const CIDR_FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 
-/// The part of a node's contact annotation that is needed here.
+/// The fields of the annotation [`CONTACT`] that are needed here. A node describes its process in that annotation.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contact {
@@ -38,7 +38,7 @@ struct Contact {
     /// An address in the range that this node's pods already use. The stored record may lack that range if the cluster
     /// was recovered after losing most or all of its Raft members.
     pod_gateway: Option<IpAddr>,
-    /// Present if the node is a worker, not a Raft member.
+    /// The node's join token. Only workers have this field; Raft members do not.
     token: Option<String>,
 }
 
@@ -54,23 +54,24 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     let contact: Contact = serde_json::from_str(contact).ok()?;
     let cluster_ranges = contact.pod_cidr.as_deref()?.split(',').map(Range::parse);
     let cluster_ranges: Vec<Range> = cluster_ranges.collect::<Option<_>>()?;
-    let range_count = cluster_ranges.iter().map(node_capacity).min()?;
+    let range_count = cluster_ranges.iter().map(node_range_count).min()?;
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
     let record = ctx.view.get(RECORD_KEY);
+    // Maps the first address of each allocated range to the name of its node.
     let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
     let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
     let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
     // A node gets the range with the same index in each IP family.
-    let ranges = |index| {
+    let ranges_at = |index| {
         cluster_ranges
             .iter()
             .map(move |range| node_range(range, index))
     };
-    let owners_of = |index| ranges(index).filter_map(|range| owners.get(&range.first));
+    let owners_of = |index| ranges_at(index).filter_map(|range| owners.get(&range.first));
     let is_available =
         |index: &u128| owners_of(*index).all(|owner| *owner == name || is_deleted(owner));
-    let index_in_use = contact.pod_gateway.and_then(|gateway| {
+    let gateway_index = contact.pod_gateway.and_then(|gateway| {
         let index_of = |range: &Range| Some(range.distance(gateway)? >> node_host_bits(range));
         cluster_ranges.iter().find_map(index_of)
     });
@@ -81,15 +82,17 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
         } else {
             0
         };
+    // In order of preference: the node's recorded range, the range that its pods use, an unused range, a deleted
+    // Node's range.
     let index = (0..range_count)
         .find(|index| owners_of(*index).any(|owner| *owner == name) && is_available(index))
-        .or_else(|| index_in_use.filter(|index| *index < usable_count && is_available(index)))
+        .or_else(|| gateway_index.filter(|index| *index < usable_count && is_available(index)))
         .or_else(|| (0..usable_count).find(|index| owners_of(*index).next().is_none()))
         .or_else(|| (0..usable_count).find(is_available))?;
-    let cidrs: Vec<_> = ranges(index).map(|range| range.to_string()).collect();
+    let cidrs: Vec<_> = ranges_at(index).map(|range| range.to_string()).collect();
     object["spec"][CIDR_FIELDS[0]] = json!(cidrs[0]);
     object["spec"][CIDR_FIELDS[1]] = json!(cidrs);
-    owners.extend(ranges(index).map(|range| (range.first, name.clone())));
+    owners.extend(ranges_at(index).map(|range| (range.first, name.clone())));
     let compare = Compare {
         key: RECORD_KEY.to_owned(),
         mod_revision: record.map_or(0, |record| record.mod_revision),
@@ -103,20 +106,21 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     Some((compare, put))
 }
 
-/// The number of host bits in a node's range. A node gets a /24 with 253 addresses for pods, or a /64 as in Kubernetes.
+/// The number of host bits in a node's range. In IPv4, a node gets a /24 with 253 addresses for pods. In IPv6, it gets
+/// a /64, as in Kubernetes.
 fn node_host_bits(cluster_range: &Range) -> u32 {
     if cluster_range.first.is_ipv4() { 8 } else { 64 }
 }
 
-/// The number of node ranges that fit in a range.
-fn node_capacity(cluster_range: &Range) -> u128 {
+/// The number of node ranges that fit in the cluster's range.
+fn node_range_count(cluster_range: &Range) -> u128 {
     let bits = cluster_range
         .host_bits
         .checked_sub(node_host_bits(cluster_range));
-    bits.map_or(0, |bits| 1 << bits.min(NODE_BITS_MAX))
+    bits.map_or(0, |bits| 1 << bits.min(RANGE_INDEX_BITS_MAX))
 }
 
-/// The node range with this index inside a larger range.
+/// The node range with this index inside the cluster's range.
 fn node_range(cluster_range: &Range, index: u128) -> Range {
     let host_bits = node_host_bits(cluster_range);
     Range {
@@ -125,18 +129,19 @@ fn node_range(cluster_range: &Range, index: u128) -> Range {
     }
 }
 
-/// Keeps a Node's range, whatever a client sends. Returns a warning if the client sent a different one.
+/// Resets the range in `object` to the range of the stored Node. Returns a warning if the client sent a different
+/// range.
 pub(super) fn restore(object: &mut Value, stored: Option<&Value>) -> Option<String> {
     let [field, _] = CIDR_FIELDS;
-    let sent = non_empty_str(&object["spec"][field]).map(str::to_owned);
-    let before = stored.map_or(&Value::Null, |stored| &stored["spec"]);
+    let sent_range = non_empty_str(&object["spec"][field]).map(str::to_owned);
+    let stored_spec = stored.map_or(&Value::Null, |stored| &stored["spec"]);
     for field in CIDR_FIELDS {
         // Do not add an empty spec to a Node that has none.
-        if object["spec"].is_object() || !before[field].is_null() {
-            copy_field(&mut object["spec"], before, field);
+        if object["spec"].is_object() || !stored_spec[field].is_null() {
+            copy_field(&mut object["spec"], stored_spec, field);
         }
     }
-    let is_changed = sent.is_some() && sent.as_deref() != before[field].as_str();
+    let is_changed = sent_range.is_some() && sent_range.as_deref() != stored_spec[field].as_str();
     is_changed
         .then(|| format!("spec.{field}: only the control plane writes this; it stays as it was"))
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use super::change::Change;
-use crate::resource::apply::{Form, merge};
+use crate::resource::apply::{ValueType, merge};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::patch;
 use crate::resource::request::{PatchType, Status};
@@ -23,11 +23,14 @@ const PARAMS_MAX: usize = 100;
 /// The maximum number of bytes that are read to select the parameters of one binding. The limit exists because each
 /// write that matches the policy reads these bytes again.
 const SELECTED_BYTES_MAX: usize = 1 << 20;
-/// Decoding or copying this many bytes of an object costs one step of the request's budget.
+/// Each request has a budget of evaluation steps (`ctx.cel_budget`). Decoding or copying this many bytes costs one step.
 const BYTES_PER_STEP: usize = 8;
-/// The steps that applying a mutation costs, in addition to the object's size. Defaults are applied again after each
-/// mutation, which reads other objects.
+/// The fixed cost of applying a mutation, in steps. The cost of copying the object is added to it. After each mutation,
+/// the defaults are applied again, and doing so reads other objects.
 const MUTATION_STEPS: usize = 10_000;
+// The two values of the parameter `is_mutating`.
+const MUTATING: bool = true;
+const VALIDATING: bool = false;
 
 /// Whether any policy has a rule that matches the change. `is_mutating` chooses mutating or validating policies.
 fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>) -> bool {
@@ -36,9 +39,9 @@ fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>)
         && policy::any_policy_matches(ctx.view, is_mutating, &ctx.target(change))
 }
 
-/// Refuses a change that breaks a policy.
+/// Refuses a change that violates a validating policy.
 pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status> {
-    if !has_matching_policy(ctx, false, change) {
+    if !has_matching_policy(ctx, VALIDATING, change) {
         return Ok(());
     }
     let (request, namespace) = (
@@ -51,13 +54,13 @@ pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Stat
         request: &request,
         namespace,
         authorizer: ctx.authorizer(),
-        steps: &ctx.steps,
+        steps: &ctx.cel_budget,
     };
     // Evaluate all policies, because each may add annotations to the audit log.
     let mut denial = None;
     for_each_match(
         ctx,
-        false,
+        VALIDATING,
         change,
         write.namespace,
         &mut |policy, binding, params| {
@@ -83,8 +86,8 @@ pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Stat
     denial.map_or(Ok(()), Err)
 }
 
-/// Applies a policy's result with the binding's actions (deny, warn, audit). Returns the violation that rejects the
-/// write, if any.
+/// Takes the binding's actions (deny, warn, audit) for each violation that the policy found. Returns the violation that
+/// rejects the write, if any.
 fn apply_actions(
     ctx: &Context<'_>,
     policy: &Policy,
@@ -92,19 +95,19 @@ fn apply_actions(
     evaluation: Evaluation,
 ) -> Option<Violation> {
     let mut denial = None;
-    let (policy, name) = (&policy.name, &binding.name);
+    let (policy, binding_name) = (&policy.name, &binding.name);
     for (index, violation) in evaluation.violations {
         let why = &violation.message;
         if binding.warns {
             ctx.warn(format!(
-                "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{name}': {why}"
+                "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding_name}': {why}"
             ));
         }
         if binding.audits {
-            ctx.notes.borrow_mut().add_failure(json!({
+            ctx.audit_notes.borrow_mut().add_failure(json!({
                 "message": why,
                 "policy": policy,
-                "binding": name,
+                "binding": binding_name,
                 "expressionIndex": index,
                 "validationActions": binding.actions,
             }));
@@ -113,14 +116,14 @@ fn apply_actions(
             denial.get_or_insert(violation);
         }
     }
-    for (key, text) in evaluation.notes {
-        ctx.notes.borrow_mut().add(key, &text);
+    for (key, text) in evaluation.audit_annotations {
+        ctx.audit_notes.borrow_mut().add(key, &text);
     }
     denial.or_else(|| evaluation.policy_errors.into_iter().next())
 }
 
-/// Lets the mutating policies change an object. With `is_reinvocation`, runs only the policies that ask to be reinvoked after
-/// later changes.
+/// Lets the mutating policies change an object. With `is_reinvocation`, runs only the policies that ask to run again
+/// after others have changed the object. `normalize` is called on the result of each mutation.
 pub(super) fn mutate(
     ctx: &Context<'_>,
     object: Value,
@@ -128,7 +131,7 @@ pub(super) fn mutate(
     is_reinvocation: bool,
     normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    if !has_matching_policy(ctx, true, Change::of(&object, before)) {
+    if !has_matching_policy(ctx, MUTATING, Change::of(&object, before)) {
         return Ok(object);
     }
     let mut current = object;
@@ -140,7 +143,7 @@ pub(super) fn mutate(
     );
     for_each_match(
         ctx,
-        true,
+        MUTATING,
         change,
         namespace,
         &mut |policy, binding, params| {
@@ -162,13 +165,13 @@ pub(super) fn mutate(
                     request: &request,
                     namespace,
                     authorizer: ctx.authorizer(),
-                    steps: &ctx.steps,
+                    steps: &ctx.cel_budget,
                 };
                 let changes = policy.compute_mutation(index, write, params);
                 let patched = match changes.map_err(|violation| to_status(&violation))? {
                     None => continue,
                     Some(MutationResult::Merge(config)) => {
-                        let merged = merge(&current, &config, Form::of(ctx.kind));
+                        let merged = merge(&current, &config, ValueType::of(ctx.kind));
                         let checked = document::check(&merged);
                         checked.map_err(|why| to_status(&Violation::invalid(why.to_string())))?;
                         merged
@@ -179,7 +182,7 @@ pub(super) fn mutate(
                     }
                 };
                 current = normalize(&patched)?;
-                ctx.steps
+                ctx.cel_budget
                     .subtract(MUTATION_STEPS + memory_bytes(&current) / BYTES_PER_STEP);
             }
             Ok(())
@@ -188,6 +191,7 @@ pub(super) fn mutate(
     Ok(current)
 }
 
+/// Gets a policy, a binding and a parameter object. If the parameters cannot be read, it gets a violation instead.
 type MatchCallback<'a> =
     dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
 
@@ -201,10 +205,10 @@ fn for_each_match(
 ) -> Result<(), Status> {
     let bindings = bindings(ctx.view, is_mutating);
     let target = ctx.target(change);
-    let labels = (!namespace.is_null()).then(|| &namespace["metadata"]["labels"]);
+    let namespace_labels = (!namespace.is_null()).then(|| &namespace["metadata"]["labels"]);
     let applies = |matching: &Matching| {
-        matching.version(&target).is_some()
-            && matching.selects_namespace(labels)
+        matching.matched_version(&target).is_some()
+            && matching.selects_namespace(namespace_labels)
             && matching.selects_object([change.object, change.before])
     };
     for policy in policies(ctx.view, is_mutating) {
@@ -213,11 +217,11 @@ fn for_each_match(
         }
         let policy_bindings = bindings
             .iter()
-            .filter(|binding| binding.policy == policy.name);
+            .filter(|binding| binding.policy_name == policy.name);
         for binding in
             policy_bindings.filter(|binding| binding.matching.as_ref().is_none_or(applies))
         {
-            match params(ctx, &policy, binding) {
+            match find_params(ctx, &policy, binding) {
                 Ok(all_params) => {
                     for params in &all_params {
                         callback(&policy, binding, Ok(params))?;
@@ -235,9 +239,16 @@ fn for_each_match(
 }
 
 /// The parameter objects that a binding selects. If the policy takes no parameters, the result is a single `null`.
-fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value>, String> {
-    // Without steps the policy fails, whatever its parameters are.
-    let Some((api_version, kind)) = policy.params.as_ref().filter(|_| !ctx.steps.is_used_up())
+fn find_params(
+    ctx: &Context<'_>,
+    policy: &Policy,
+    binding: &Binding,
+) -> Result<Vec<Value>, String> {
+    // If the request's budget of steps is used up, the policy fails anyway. Then its parameters need not be read.
+    let Some((api_version, kind)) = policy
+        .param_kind
+        .as_ref()
+        .filter(|_| !ctx.cel_budget.is_used_up())
     else {
         return Ok(vec![Value::Null]);
     };
@@ -245,8 +256,8 @@ fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<V
     let param_kind = param_kind.ok_or_else(|| {
         format!("failed to configure policy: there is no {kind} of {api_version}")
     })?;
-    let (row, reference) = (param_kind.row(), &binding.params);
-    let namespace = non_empty_str(&reference["namespace"]).or(ctx.namespace());
+    let (row, param_ref) = (param_kind.row(), &binding.param_ref);
+    let namespace = non_empty_str(&param_ref["namespace"]).or(ctx.namespace());
     let namespace = namespace.filter(|_| row.namespaced);
     if row.namespaced && namespace.is_none() {
         let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
@@ -257,17 +268,18 @@ fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<V
         if let AnyKind::Custom(resource) = &param_kind {
             resource.convert_for_client(&mut object);
         }
-        ctx.steps.subtract(memory_bytes(&object) / BYTES_PER_STEP);
+        ctx.cel_budget
+            .subtract(memory_bytes(&object) / BYTES_PER_STEP);
         object
     };
-    let objects: Vec<Value> = if let Some(name) = non_empty_str(&reference["name"]) {
+    let objects: Vec<Value> = if let Some(name) = non_empty_str(&param_ref["name"]) {
         let record = ctx.view.get(&row.key(namespace, name));
         let object = record.map(|record| decode(&record.value));
         object.into_iter().collect()
     } else {
-        select_params(ctx, &row, namespace, &reference["selector"], &decode)?
+        select_params(ctx, &row, namespace, &param_ref["selector"], &decode)?
     };
-    if objects.is_empty() && reference["parameterNotFoundAction"] == "Deny" {
+    if objects.is_empty() && param_ref["parameterNotFoundAction"] == "Deny" {
         let why = "no params found for policy binding with `Deny` parameterNotFoundAction";
         return Err(why.to_owned());
     }
@@ -282,11 +294,11 @@ fn select_params(
     selector: &Value,
     decode: &dyn Fn(&[u8]) -> Value,
 ) -> Result<Vec<Value>, String> {
-    let labels = Labels::of_json(selector).unwrap_or_default();
-    let (mut selected, mut bytes) = (Vec::new(), 0);
+    let selector = Labels::from_json(selector).unwrap_or_default();
+    let (mut selected, mut bytes_read) = (Vec::new(), 0);
     for (_, record) in ctx.view.range(&row.key_prefix(namespace)) {
-        bytes += record.value.len();
-        if bytes > SELECTED_BYTES_MAX {
+        bytes_read += record.value.len();
+        if bytes_read > SELECTED_BYTES_MAX {
             let plural = row.plural;
             return Err(format!(
                 "failed to configure binding: there are more than {SELECTED_BYTES_MAX} bytes of {plural} to select its \
@@ -294,7 +306,7 @@ fn select_params(
             ));
         }
         let object = decode(&record.value);
-        if labels.matches_json(&object["metadata"]["labels"]) {
+        if selector.matches_json(&object["metadata"]["labels"]) {
             selected.push(object);
         }
         if selected.len() == PARAMS_MAX {

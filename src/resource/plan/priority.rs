@@ -20,15 +20,19 @@ pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status>
 }
 
 fn set_priority(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
-    let name = pod["metadata"]["name"]
+    let pod_name = pod["metadata"]["name"]
         .as_str()
         .unwrap_or_default()
         .to_owned();
-    let refuse = |why: &str| Err(Status::forbidden(ctx.kind, &name, why));
+    let refuse = |why: &str| Err(Status::forbidden(ctx.kind, &pod_name, why));
     let class = match non_empty_str(&pod["spec"]["priorityClassName"]) {
-        Some(class) => match find_class(ctx, class) {
+        Some(class_name) => match find_class(ctx, class_name) {
             Some(class) => class,
-            None => return refuse(&format!("no PriorityClass with name {class} was found")),
+            None => {
+                return refuse(&format!(
+                    "no PriorityClass with name {class_name} was found"
+                ));
+            }
         },
         None => default_class(ctx).unwrap_or_else(|| json!({"value": 0})),
     };
@@ -65,8 +69,8 @@ fn find_class(ctx: &Context<'_>, name: &str) -> Option<Value> {
     if let Some(class) = stored.and_then(|record| serde_json::from_slice(&record.value).ok()) {
         return Some(class);
     }
-    let known = SYSTEM_CLASSES.iter().find(|(known, ..)| *known == name);
-    known.map(|(name, value, _)| json!({"metadata": {"name": name}, "value": value}))
+    let system_class = SYSTEM_CLASSES.iter().find(|(other, ..)| *other == name);
+    system_class.map(|(name, value, _)| json!({"metadata": {"name": name}, "value": value}))
 }
 
 /// The default class, for pods that name no class. If several classes are marked as default, the class with the lowest

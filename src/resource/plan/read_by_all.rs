@@ -2,9 +2,9 @@
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
 //! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
-//! against all pods. Each write of a Service reads all ServiceCIDRs. A new pod, claim or Ingress reads all its classes
-//! to find the default. A permission check may read all ClusterRoles and their bindings, and all Roles and RoleBindings
-//! of one namespace.
+//! against all pods. Each write of a Service reads all ServiceCIDRs. Creating a pod, a PersistentVolumeClaim or an
+//! Ingress reads all PriorityClasses, StorageClasses or IngressClasses to find the default class. A permission check
+//! may read all ClusterRoles and their bindings, and all Roles and RoleBindings of one namespace.
 
 use serde_json::Value;
 
@@ -12,22 +12,23 @@ use super::Context;
 use crate::resource::custom;
 use crate::resource::rbac;
 use crate::resource::validate::Causes;
-use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP, expressions};
+use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
 
-/// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
-/// two thousand.
+/// The maximum number of CustomResourceDefinitions. For comparison, a cluster with the operators of all large cloud
+/// providers has about two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
 /// The maximum number of versions in all definitions. Building discovery takes about 10 KB of memory for each version.
 const VERSIONS_MAX: usize = 10_000;
-/// A definition may always have this many versions. So most writes need not read all definitions to count theirs.
+/// A definition may always have this many versions. So most writes can skip counting the versions of all other
+/// definitions.
 const VERSIONS_ALWAYS_ALLOWED: usize = 3;
-/// The maximum number of APIServices. Real clusters have up to some tens that point to other servers.
+/// The maximum number of APIServices. In real clusters, at most a few dozen point to other servers.
 const API_SERVICES_MAX: usize = 500;
-/// The maximum total size of the APIServices, in bytes. Each request for discovery decodes them on Raft's thread. One
-/// with a certificate authority takes 3 KB.
+/// The maximum total size of the APIServices, in bytes. Each request for discovery decodes them on Raft's thread. An
+/// APIService with a CA certificate takes 3 KB.
 const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
-/// 10 KB. Reading the full 4 MiB blocks a shared thread for 0.2 s.
+/// 10 KB. Reading all 4 MiB keeps a shared thread busy for 0.2 s.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of ResourceQuotas in a namespace, and also of LimitRanges.
 const QUOTAS_MAX: usize = 100;
@@ -44,16 +45,17 @@ const NETWORK_POLICIES_MAX: usize = 2_000;
 /// eight times this size in memory. For each new pod, the node may match tens of thousands of selectors against all
 /// pods. Until the node has finished, no new pod in any namespace can use the network.
 const NETWORK_POLICIES_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of FlowSchemas, and also of priority levels. A request may be matched against all of them.
+/// The maximum number of FlowSchemas, and also of PriorityLevelConfigurations. A request may be matched against all of
+/// them.
 const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
-/// The maximum total size of the FlowSchemas, and also of the priority levels, in bytes. After each change, all these
-/// objects are read again on Raft's thread.
+/// The maximum total size of the FlowSchemas, and also of the PriorityLevelConfigurations, in bytes. After each change,
+/// all these objects are read again on Raft's thread.
 const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of ClusterTrustBundles, and also of RuntimeClasses. A node searches them for each of its pods.
-const NODE_OBJECTS_MAX: usize = 500;
+const READ_BY_NODES_OBJECTS_MAX: usize = 500;
 /// The maximum total size of the ClusterTrustBundles, and also of the RuntimeClasses, in bytes. After each change, every
 /// node reads all these objects again on Raft's thread.
-const NODE_OBJECTS_BYTES_MAX: usize = 2 << 20;
+const READ_BY_NODES_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of ServiceCIDRs. A write of a Service may search all their ranges for a free address.
 const SERVICE_CIDRS_MAX: usize = 100;
 /// The maximum total size of the ServiceCIDRs, in bytes. A typical one takes less than 1 KB.
@@ -74,7 +76,9 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         "FlowSchema" | "PriorityLevelConfiguration" => {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
         }
-        "ClusterTrustBundle" | "RuntimeClass" => Some((NODE_OBJECTS_MAX, NODE_OBJECTS_BYTES_MAX)),
+        "ClusterTrustBundle" | "RuntimeClass" => {
+            Some((READ_BY_NODES_OBJECTS_MAX, READ_BY_NODES_BYTES_MAX))
+        }
         "IngressClass" | "PriorityClass" | "StorageClass" => Some((CLASSES_MAX, CLASSES_BYTES_MAX)),
         "ClusterRole" | "ClusterRoleBinding" if ctx.kind.group == rbac::GROUP => {
             Some((usize::MAX, CLUSTER_RBAC_BYTES_MAX))
@@ -84,7 +88,9 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
-        _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
+        _ => {
+            (ctx.kind.group == ADMISSION_GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX))
+        }
     }
 }
 
@@ -140,15 +146,16 @@ fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, cau
     }
 }
 
-/// Whether the expressions of a webhook configuration or a policy fit into the memory limit of their kind. If not, adds
-/// an error. This check runs before validation, because validation parses all expressions.
+/// Returns whether the CEL expressions of a webhook configuration or a policy fit into the memory limit for that kind
+/// of object. If they do not fit, adds an error. This check runs before validation, because validation parses all
+/// expressions.
 pub(super) fn check_expressions(
     ctx: &Context<'_>,
     object: &Value,
     before: Option<&Value>,
     causes: &mut Causes,
 ) -> bool {
-    if ctx.kind.group != GROUP {
+    if ctx.kind.group != ADMISSION_GROUP {
         return true;
     }
     let (new_bytes, old_bytes) = (

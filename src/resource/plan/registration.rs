@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use super::super::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
-use super::super::cache::storage::{FORMER_NODE, RECLAIM, RESTORE};
+use super::super::cache::storage::{FORMER_NODE, RECLAIM_POLICY, RESTORE};
 use super::{Context, pod_range};
 
 /// The prefix of the user names of Kagero's own controllers. No other user can have such a name.
@@ -21,22 +21,22 @@ pub(super) fn restore(
 ) -> Vec<String> {
     let user = ctx.request.user.as_str();
     let is_node = ctx.kind.built_in_kind() == "Node";
-    let protected: &[&str] = match ctx.kind.built_in_kind() {
+    let protected_annotations: &[&str] = match ctx.kind.built_in_kind() {
         "Node" if user != REGISTRAR => &[INCARNATION, CONTACT],
         "PersistentVolumeClaim" if !user.starts_with(CONTROLLER_USER_PREFIX) => {
-            &[RESTORE, FORMER_NODE, RECLAIM]
+            &[RESTORE, FORMER_NODE, RECLAIM_POLICY]
         }
         _ => return Vec::new(),
     };
     let mut warnings = Vec::new();
-    for &name in protected {
-        let before = stored.and_then(|stored| stored["metadata"]["annotations"].get(name));
-        if object["metadata"]["annotations"].get(name) == before {
+    for &name in protected_annotations {
+        let stored_value = stored.and_then(|stored| stored["metadata"]["annotations"].get(name));
+        if object["metadata"]["annotations"].get(name) == stored_value {
             continue;
         }
         let annotations = &mut object["metadata"]["annotations"];
-        match before {
-            Some(before) => annotations[name] = before.clone(),
+        match stored_value {
+            Some(stored_value) => annotations[name] = stored_value.clone(),
             None => {
                 if let Some(annotations) = annotations.as_object_mut() {
                     annotations.remove(name);

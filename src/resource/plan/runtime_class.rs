@@ -13,15 +13,16 @@ pub(super) fn admit(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
     if ctx.kind.built_in_kind() != "Pod" {
         return Ok(());
     }
-    let name = pod["metadata"]["name"]
+    let pod_name = pod["metadata"]["name"]
         .as_str()
         .unwrap_or_default()
         .to_owned();
-    let refusal = |why: &str| Status::forbidden(ctx.kind, &name, &format!("pod rejected: {why}"));
+    let refusal =
+        |why: &str| Status::forbidden(ctx.kind, &pod_name, &format!("pod rejected: {why}"));
     let class = match non_empty_str(&pod["spec"]["runtimeClassName"]) {
         None => Value::Null,
-        Some(class) => find_class(ctx, class)
-            .ok_or_else(|| refusal(&format!("RuntimeClass {class:?} not found")))?,
+        Some(class_name) => find_class(ctx, class_name)
+            .ok_or_else(|| refusal(&format!("RuntimeClass {class_name:?} not found")))?,
     };
     let (class_overhead, pod_overhead) = (&class["overhead"]["podFixed"], &pod["spec"]["overhead"]);
     if !pod_overhead.is_null() && pod_overhead != class_overhead {

@@ -3,20 +3,23 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::super::request::{PatchType, Plan, Stamp, Status, Verb};
+use super::super::request::{PatchType, Plan, PlanInputs, Status, Verb};
 use super::super::schema;
 use super::super::validate::Causes;
 use super::decode::{self, Decoded, ExpectedType};
 use super::update::{bump_generation, check_preconditions, require_resource_version};
-use super::{Context, Stored, admission, apply, patch, read_by_all, unsupported_fields, webhooks};
+use super::{
+    Context, StoredObject, admission, apply, patch, read_by_all, unsupported_fields, webhooks,
+};
 
 /// Decodes the body of a PUT or PATCH as an object of the request's kind. The returned boolean is true if the request
-/// requires a certain revision of the stored object.
+/// requires a specific revision of the stored object.
 pub(super) fn decode_body(
     ctx: &Context<'_>,
-    stored: &Stored,
+    stored: &StoredObject,
     now: Timestamp,
 ) -> Result<(Decoded, bool), Status> {
+    // `is_conditional` is `None` for a PUT, which is conditional if its body has a resourceVersion.
     let (mut decoded, is_conditional) = match &ctx.request.verb {
         Verb::Patch(PatchType::Apply, body) => {
             (apply::merge_config(ctx, stored, body, now)?, Some(false))
@@ -28,7 +31,7 @@ pub(super) fn decode_body(
         }
         _ => return Err(Status::method_not_allowed()),
     };
-    ctx.match_path(&mut decoded.object)?;
+    ctx.check_or_fill_name(&mut decoded.object)?;
     let has_revision = check_preconditions(ctx, stored, &decoded.object)?;
     if matches!(ctx.request.verb, Verb::Update(_)) {
         require_resource_version(ctx, has_revision)?;
@@ -39,11 +42,11 @@ pub(super) fn decode_body(
 /// Validates and stores a pod whose spec was changed through a subresource. `sent` is the result of [`decode_body`].
 pub(super) fn put_spec(
     ctx: &Context<'_>,
-    stored: Stored,
+    stored: StoredObject,
     mut object: Value,
     sent: (Decoded, bool),
     causes: &mut Causes,
-    stamp: &Stamp<'_>,
+    inputs: &PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     let (decoded, is_conditional) = sent;
     let unsupported_warnings =
@@ -52,9 +55,9 @@ pub(super) fn put_spec(
         return Err(Status::invalid(ctx.kind, ctx.name()?, causes));
     }
     // Admission must run again, because a privileged container is just as dangerous when it is added to an existing pod.
-    let admitted = admission::admit(ctx, &object, Some(&stored.object), stamp)?;
+    let admitted = admission::admit(ctx, &object, Some(&stored.object), inputs)?;
     bump_generation(ctx, &mut object, &stored.object);
-    let mut plan = ctx.put(stored, &object, is_conditional)?;
+    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     plan.reply.warnings.extend(unsupported_warnings);
     let warnings = admitted.add_to(ctx, &mut plan.transactions);
@@ -72,13 +75,14 @@ pub(super) fn refuse_new_errors(
     if ctx.request.is_internal() {
         return Ok(());
     }
-    // If the kind is near its size limit, the comparison below finds the same error in both objects, and ignores it.
-    let mut too_large = Causes::default();
-    read_by_all::check(ctx, object, Some(stored), &mut too_large);
-    if !too_large.is_empty() {
-        return Err(Status::invalid(ctx.kind, ctx.name()?, &too_large));
+    // The total size of the kind is checked separately. Near the size limit, both objects would have this error, so the
+    // comparison below would ignore it.
+    let mut size_errors = Causes::default();
+    read_by_all::check(ctx, object, Some(stored), &mut size_errors);
+    if !size_errors.is_empty() {
+        return Err(Status::invalid(ctx.kind, ctx.name()?, &size_errors));
     }
-    // The validation of a custom resource gets the stored object, and itself ignores the errors that were already there.
+    // A custom resource needs no comparison. Its validation gets the stored object as `before`, and ignores old errors.
     let before = ctx.kind.rules.custom.map(|_| stored);
     let errors_of = |object: &Value| {
         let mut causes = Causes::default();
@@ -92,6 +96,7 @@ pub(super) fn refuse_new_errors(
     Err(Status::invalid(ctx.kind, ctx.name()?, &errors))
 }
 
+/// Decodes a body whose kind differs from the request's kind, such as an Eviction that is posted to a pod.
 pub(super) fn decode_as(
     ctx: &Context<'_>,
     body: &Value,
@@ -107,7 +112,7 @@ pub(super) fn decode_as(
 }
 
 /// Runs the mutating and validating webhooks on an object that is posted to a subresource.
-pub(super) fn admit_posted(ctx: &Context<'_>, object: Value) -> Result<Value, Status> {
+pub(super) fn admit_posted_object(ctx: &Context<'_>, object: Value) -> Result<Value, Status> {
     let [api_version, kind] = ["apiVersion", "kind"].map(|field| object[field].clone());
     webhooks::admit_subresource(ctx, object, &Value::Null, &mut |patched| {
         let expected = ExpectedType {
@@ -123,5 +128,5 @@ pub(super) fn set_created_reply(plan: &mut Plan) {
     let body = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     plan.reply.code = 201;
     plan.reply.object = body.to_string().into();
-    plan.reply.splice = None;
+    plan.reply.revision_source = None;
 }

@@ -7,36 +7,40 @@ use serde_json::{Value, json};
 
 use super::super::kinds::registry::Row;
 use super::super::request::time;
-use super::super::request::{Plan, Stamp, Status, Verb};
+use super::super::request::{Plan, PlanInputs, Status, Verb};
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::selector;
-use super::super::validate::{Causes, non_negative, pod_update};
+use super::super::validate::{Causes, check_non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
 use super::decode::{self, ExpectedType};
 use super::subresource_steps::{
-    admit_posted, decode_as, decode_body, put_spec, refuse_new_errors, set_created_reply,
+    admit_posted_object, decode_as, decode_body, put_spec, refuse_new_errors, set_created_reply,
 };
 use super::update::{bump_generation, check_preconditions, put_or_remove};
 use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
 
-pub(super) fn plan(ctx: &Context<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
-    match (name, &ctx.request.verb) {
-        ("status", _) => plan_status(ctx, stamp.now),
-        ("approval", _) => plan_approval(ctx, stamp.now),
+pub(super) fn plan(
+    ctx: &Context<'_>,
+    subresource: &str,
+    inputs: &mut PlanInputs<'_>,
+) -> Result<Plan, Status> {
+    match (subresource, &ctx.request.verb) {
+        ("status", _) => plan_status(ctx, inputs.now),
+        ("approval", _) => plan_approval(ctx, inputs.now),
         ("scale", _) => plan_scale(ctx),
-        ("ephemeralcontainers", _) => plan_ephemeral_containers(ctx, stamp),
-        ("resize", _) => resize::plan(ctx, stamp),
-        ("finalize", _) => plan_finalize(ctx, stamp.now),
-        ("binding", Verb::Create(body)) => plan_binding(ctx, body, stamp),
-        ("eviction", Verb::Create(body)) => eviction::plan(ctx, body, stamp),
+        ("ephemeralcontainers", _) => plan_ephemeral_containers(ctx, inputs),
+        ("resize", _) => resize::plan(ctx, inputs),
+        ("finalize", _) => plan_finalize(ctx, inputs.now),
+        ("binding", Verb::Create(body)) => plan_binding(ctx, body, inputs),
+        ("eviction", Verb::Create(body)) => eviction::plan(ctx, body, inputs),
         _ => Err(Status::method_not_allowed()),
     }
 }
 
 /// Changes only the status.
 fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = ctx.load()?;
+    let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     if ctx.kind.rules.translate_stored.is_some() {
         let why = "the status can be written in the version in which objects are stored";
@@ -45,8 +49,8 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let mut object = stored.object.clone();
     copy_field(&mut object, &decoded.object, "status");
     if object.get("status").is_none() {
-        // Some kinds always have a status.
-        (ctx.kind.rules.default)(&mut object);
+        // Some kinds must always have a status, and their defaults add it.
+        (ctx.kind.rules.set_defaults)(&mut object);
     }
     if !ctx.request.is_internal() {
         create::complete_status(ctx, &mut object);
@@ -79,19 +83,19 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
         );
     }
     refuse_new_errors(ctx, &stored.object, &object)?;
-    let mut plan = ctx.put(stored, &object, is_conditional)?;
+    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
-/// Changes only the conditions of a certificate request.
+/// Changes only the conditions of a CertificateSigningRequest.
 fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = ctx.load()?;
+    let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let signer = stored.object["spec"]["signerName"].as_str();
     certificates::check_signer_permission(ctx, ctx.name()?, "approve", signer.unwrap_or_default())?;
     let mut object = stored.object.clone();
-    let (before, mut conditions) = (
+    let (old_conditions, mut conditions) = (
         stored.object["status"]["conditions"].clone(),
         decoded.object["status"]["conditions"].clone(),
     );
@@ -104,7 +108,7 @@ fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     }
     certificates::check_conditions_kept(
         ctx,
-        &before,
+        &old_conditions,
         &conditions,
         &["Approved", "Denied", "Failed"],
     )?;
@@ -114,25 +118,25 @@ fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
         object["status"]["conditions"] = conditions;
     }
     refuse_new_errors(ctx, &stored.object, &object)?;
-    let mut plan = ctx.put(stored, &object, is_conditional)?;
+    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
 /// Adds ephemeral containers to a running pod, for debugging. Changes nothing else.
-fn plan_ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+fn plan_ephemeral_containers(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
     const FIELD: &str = "ephemeralContainers";
-    let stored = ctx.load()?;
-    let sent = decode_body(ctx, &stored, stamp.now)?;
+    let stored = ctx.load_stored()?;
+    let (decoded, is_conditional) = decode_body(ctx, &stored, inputs.now)?;
     let mut object = stored.object.clone();
-    copy_field(&mut object["spec"], &sent.0.object["spec"], FIELD);
-    (ctx.kind.rules.default)(&mut object);
+    copy_field(&mut object["spec"], &decoded.object["spec"], FIELD);
+    (ctx.kind.rules.set_defaults)(&mut object);
     let current = &stored.object;
     let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
         let mut object = current.clone();
         let patched = ctx.decode_patched(patched)?;
         copy_field(&mut object["spec"], &patched["spec"], FIELD);
-        (ctx.kind.rules.default)(&mut object);
+        (ctx.kind.rules.set_defaults)(&mut object);
         Ok(object)
     })?;
     let mut causes = Causes::default();
@@ -149,12 +153,19 @@ fn plan_ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Pla
             causes.forbidden(format!("spec.{FIELD}"), &detail);
         }
     }
-    put_spec(ctx, stored, object, sent, &mut causes, stamp)
+    put_spec(
+        ctx,
+        stored,
+        object,
+        (decoded, is_conditional),
+        &mut causes,
+        inputs,
+    )
 }
 
-/// Changes only a namespace's finalizers. A terminating namespace is removed together with its last finalizer.
+/// Changes only a namespace's finalizers. A terminating namespace is removed when its last finalizer is removed.
 fn plan_finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = ctx.load()?;
+    let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let mut object = stored.object.clone();
     copy_field(&mut object, &decoded.object, "spec");
@@ -211,30 +222,32 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
         "spec": {"replicas": object["spec"]["replicas"].as_i64().unwrap_or(0)},
         "status": {
             "replicas": object["status"]["replicas"].as_i64().unwrap_or(0),
-            "selector": selector::text(&selector),
+            "selector": selector::selector_text(&selector),
         },
     })
 }
 
 /// Changes only the number of replicas.
 fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
-    let stored = ctx.load()?;
+    let stored = ctx.load_stored()?;
     let mut current = scale_of(ctx.kind, &stored.object);
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
     let validation = &ctx.request.options.field_validation;
+    // `is_conditional` is `None` for a PUT, which is conditional if its body has a resourceVersion.
     let (mut decoded, is_conditional) = match &ctx.request.verb {
         Verb::Update(body) => (decode::decode(body, &SCALE, validation)?, None),
         Verb::Patch(patch_type, body) => {
-            let patched = patch::apply(SCALE.api_version, SCALE.kind, &current, *patch_type, body)?;
+            let patched =
+                patch::apply_patch(SCALE.api_version, SCALE.kind, &current, *patch_type, body)?;
             let decoded = decode::decode(&patched, &SCALE, validation)?;
             (decoded, Some(patch::is_conditional(*patch_type, body)))
         }
         _ => return Err(Status::method_not_allowed()),
     };
-    ctx.match_path(&mut decoded.object)?;
+    ctx.check_or_fill_name(&mut decoded.object)?;
     let has_revision = check_preconditions(ctx, &stored, &decoded.object)?;
     let mut causes = Causes::default();
-    non_negative(&decoded.object["spec"], "spec", "replicas", &mut causes);
+    check_non_negative(&decoded.object["spec"], "spec", "replicas", &mut causes);
     if !causes.is_empty() {
         let name = ctx.name()?;
         return Err(Status::invalid_as("autoscaling", SCALE.kind, name, &causes));
@@ -252,18 +265,18 @@ fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
         None => object["spec"]["replicas"] = desired,
     }
     bump_generation(ctx, &mut object, &stored.object);
-    let mut plan = ctx.put(stored, &object, is_conditional.unwrap_or(has_revision))?;
+    let mut plan = ctx.plan_put(stored, &object, is_conditional.unwrap_or(has_revision))?;
     plan.reply.object = codec::encode(&scale_of(ctx.kind, &object));
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
-/// Binds a pod to a node. This is possible only once.
-fn plan_binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+/// Binds a pod to a node. A pod that is already bound cannot be bound again.
+fn plan_binding(ctx: &Context<'_>, body: &Value, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
     let mut decoded = decode_as(ctx, body, "v1", "Binding")?;
-    ctx.match_path(&mut decoded.object)?;
-    decoded.object = admit_posted(ctx, decoded.object)?;
-    let stored = ctx.load()?;
+    ctx.check_or_fill_name(&mut decoded.object)?;
+    decoded.object = admit_posted_object(ctx, decoded.object)?;
+    let stored = ctx.load_stored()?;
     let is_conditional = check_preconditions(ctx, &stored, &decoded.object)?;
     let name = ctx.name()?;
     let target = &decoded.object["target"];
@@ -300,9 +313,9 @@ fn plan_binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Pl
         object["metadata"]["annotations"][key] = value.clone();
     }
     refuse_new_errors(ctx, &stored.object, &object)?;
-    let condition = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": time::text(stamp.now)});
+    let condition = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": time::text(inputs.now)});
     set_condition(&mut object["status"], condition);
-    let mut plan = ctx.put(stored, &object, is_conditional)?;
+    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
     set_created_reply(&mut plan);
     Ok(plan)
 }

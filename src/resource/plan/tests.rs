@@ -28,7 +28,7 @@ use crate::resource::PodSecurity;
 use crate::resource::kinds::registry::{Kind, kinds};
 use crate::resource::plan::codec;
 use crate::resource::request::{
-    Deletion, Options, PatchType, Plan, Reply, Request, ResourceName, Stamp, Status, Verb,
+    Deletion, Options, PatchType, Plan, PlanInputs, Reply, Request, ResourceName, Status, Verb,
 };
 use crate::store::{Command, Outcome, ProposalId, Store};
 
@@ -57,14 +57,15 @@ impl Cluster {
     }
 
     fn plan(&mut self, request: &Request) -> Result<Plan, Status> {
-        let mut stamp = Stamp {
+        let mut inputs = PlanInputs {
             now: self.now,
             entropy: &mut self.entropy,
             pod_security: self.pod_security,
         };
-        plan(&self.store.view(), request, &mut stamp)
+        plan(&self.store.view(), request, &mut inputs)
     }
 
+    /// Plans a request, commits the plan, and returns the reply.
     fn send(&mut self, request: &Request) -> Result<Reply, Status> {
         let plan = self.plan(request)?;
         match self.commit(&plan) {
@@ -76,7 +77,7 @@ impl Cluster {
     }
 
     fn commit(&mut self, plan: &Plan) -> Outcome {
-        let mut last = Outcome::Committed {
+        let mut last_outcome = Outcome::Committed {
             revision: self.revision(),
         };
         for transaction in &plan.transactions {
@@ -89,9 +90,9 @@ impl Cluster {
                 time_ms: self.now.as_millisecond(),
                 transaction: transaction.clone(),
             };
-            last = self.store.apply(&command).outcome;
+            last_outcome = self.store.apply(&command).outcome;
         }
-        last
+        last_outcome
     }
 
     fn create(&mut self, plural: &str, object: Value) -> Value {
@@ -104,7 +105,7 @@ impl Cluster {
     fn get(&self, plural: &str, name: &str) -> Option<Value> {
         let kind = kind_of(plural);
         let view = self.store.view();
-        let record = view.get(&kind.key(namespace(plural).as_deref(), name))?;
+        let record = view.get(&kind.key(namespace_for(plural).as_deref(), name))?;
         Some(codec::decode(&record.value, record.mod_revision).unwrap())
     }
 
@@ -124,18 +125,19 @@ fn resource_name(plural: &str) -> ResourceName {
     kind.map_or_else(|| ResourceName::new("", "v1", plural), Kind::resource_name)
 }
 
-fn namespace(plural: &str) -> Option<String> {
+/// The namespace that the tests use for a kind: `default`, or `None` if the kind is cluster-scoped.
+fn namespace_for(plural: &str) -> Option<String> {
     let kind = kinds().iter().find(|kind| kind.plural == plural);
     kind.is_none_or(|kind| kind.namespaced)
         .then(|| "default".to_owned())
 }
 
-fn is_storage(plural: &str) -> bool {
+fn is_storage_kind(plural: &str) -> bool {
     let prefixes = ["persistentvolume", "storageclass", "csi", "volumeatt"];
     prefixes.iter().any(|prefix| plural.starts_with(prefix))
 }
 
-/// A valid object of a kind for which [`is_storage`] is true.
+/// A valid object of a kind for which [`is_storage_kind`] is true.
 fn storage_object(plural: &str) -> Value {
     match plural {
         "persistentvolumes" => json!({"spec": {
@@ -157,11 +159,11 @@ fn storage_object(plural: &str) -> Value {
     }
 }
 
-/// A valid object of a kind that Kagero stores but mostly does not act on. `None` for other kinds, and for kinds whose
-/// objects need only a name.
-fn passive_object(plural: &str) -> Option<Value> {
-    let class = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
-    let claim = json!({"devices": {"requests": [class]}});
+/// A valid object of a passive kind, which is a kind that Kagero stores but mostly does not act on. `None` for other
+/// kinds, and for kinds whose objects need only a name.
+fn object_of_passive_kind(plural: &str) -> Option<Value> {
+    let device_request = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
+    let claim = json!({"devices": {"requests": [device_request]}});
     Some(match plural {
         "certificatesigningrequests" => {
             let pem = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUFBPQotLS0tLUVORCBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K";
@@ -198,7 +200,7 @@ fn passive_object(plural: &str) -> Option<Value> {
     })
 }
 
-/// A request; `path` is `name` or `name/subresource`.
+/// Builds a request. `path` is `name` or `name/subresource`.
 fn request(plural: &str, path: Option<&str>, verb: Verb) -> Request {
     let mut parts = path
         .into_iter()
@@ -206,7 +208,7 @@ fn request(plural: &str, path: Option<&str>, verb: Verb) -> Request {
         .map(str::to_owned);
     Request {
         resource: resource_name(plural),
-        namespace: namespace(plural),
+        namespace: namespace_for(plural),
         name: parts.next(),
         subresource: parts.next(),
         verb,
@@ -224,6 +226,7 @@ fn put(plural: &str, path: &str, object: Value) -> Request {
     request(plural, Some(path), Verb::Update(object))
 }
 
+/// Builds a PATCH request with a JSON merge patch.
 fn merge(plural: &str, path: &str, change: Value) -> Request {
     request(plural, Some(path), Verb::Patch(PatchType::Merge, change))
 }

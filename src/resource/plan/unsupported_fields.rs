@@ -35,27 +35,28 @@ enum When {
 /// What happens with fields that are not supported.
 #[derive(Clone, Copy)]
 enum Handling {
-    /// The fields are informational, in Kubernetes and in Kagero. The string explains why.
+    /// The fields cause no warning, usually because they are only informational. The string explains why.
     Info(#[expect(dead_code, reason = "for readers of the table")] &'static str),
     /// The fields are ignored, and the client is warned.
     Warned(When),
-    /// A volume that no agent can create. The client is warned that the pod will not start.
+    /// The fields describe a volume that no node can create. The client is warned that the pod will not start.
     BlocksPod(When),
-    /// The request is refused, because ignoring the fields would be unsafe. The string says what would happen.
+    /// The request is refused, because ignoring the fields would be unsafe. The string says what would go wrong.
     Refused(When, &'static str),
 }
 
-/// Field names, separated by spaces, and what happens with them. `limits.cpu` is a key of the map `limits`.
-type Row = (&'static str, Handling);
+/// Field names, separated by spaces, and what happens with those fields. A name with a dot, such as `limits.cpu`, means
+/// one key of a map.
+type FieldRow = (&'static str, Handling);
 
 /// One type of the schema: (short name, supported fields separated by spaces, rows for all other fields).
-type Fields = (&'static str, &'static str, &'static [Row]);
+type TypeEntry = (&'static str, &'static str, &'static [FieldRow]);
 
 use Handling::{BlocksPod, Info, Refused, Warned};
 use When::{Is, IsNot, NonEmpty};
 
-/// The whole table.
-static TYPES: [&[Fields]; 7] = [
+/// The whole table, in several parts. Each part is sorted by type name.
+static TYPES: [&[TypeEntry]; 7] = [
     OTHER_TYPES,
     definitions::TYPES,
     extensions::TYPES,
@@ -65,18 +66,22 @@ static TYPES: [&[Fields]; 7] = [
     workloads::TYPES,
 ];
 
-const STATUS: Row = ("status", Info("written by the object's controller"));
+const STATUS: FieldRow = ("status", Info("written by the object's controller"));
 
-const APP_PROTOCOL: Row = (
+const APP_PROTOCOL: FieldRow = (
     "appProtocol",
     Info("tells clients and proxies which protocol a port uses"),
 );
-const SPEC_FOR_STORAGE_DRIVERS: Row = ("spec", Info("only storage drivers act on it"));
+const SPEC_FOR_STORAGE_DRIVERS: FieldRow = ("spec", Info("only storage drivers act on it"));
 
 /// The types that are not in one of the submodules. Sorted by name, for binary search.
-static OTHER_TYPES: &[Fields] = &[
+static OTHER_TYPES: &[TypeEntry] = &[
     ("AggregationRule", "clusterRoleSelectors", &[]),
-    ("AppArmorProfile", "", &[PROFILE_FILE, PROFILE_TYPE]),
+    (
+        "AppArmorProfile",
+        "",
+        &[LOCALHOST_PROFILE_ROW, PROFILE_TYPE_ROW],
+    ),
     ("Binding", "apiVersion kind metadata target", &[]),
     ("BoundObjectReference", "apiVersion kind name uid", &[]),
     (
@@ -200,7 +205,7 @@ static OTHER_TYPES: &[Fields] = &[
          terminationMessagePath terminationMessagePolicy tty volumeMounts workingDir",
         &[(
             "lifecycle livenessProbe ports readinessProbe resizePolicy resources restartPolicy startupProbe volumeDevices",
-            Info("refused, as in Kubernetes"),
+            Info("validation refuses these fields, as in Kubernetes"),
         )],
     ),
     ("EphemeralVolumeSource", "volumeClaimTemplate", &[]),
@@ -259,7 +264,7 @@ static OTHER_TYPES: &[Fields] = &[
         &[
             (
                 "acquireTime holderIdentity leaseDurationSeconds leaseTransitions renewTime",
-                Info("only the lease's candidates use them"),
+                Info("only the clients that compete for the lease use them"),
             ),
             ("preferredHolder strategy", Warned(NonEmpty)),
         ],
@@ -453,7 +458,11 @@ static OTHER_TYPES: &[Fields] = &[
     ("RoleRef", "apiGroup kind name", &[]),
     ("Scale", "apiVersion kind metadata spec", &[STATUS]),
     ("ScaleSpec", "replicas", &[]),
-    ("SeccompProfile", "", &[PROFILE_FILE, PROFILE_TYPE]),
+    (
+        "SeccompProfile",
+        "",
+        &[LOCALHOST_PROFILE_ROW, PROFILE_TYPE_ROW],
+    ),
     (
         "Secret",
         "apiVersion data immutable kind metadata stringData type",
@@ -502,7 +511,7 @@ static OTHER_TYPES: &[Fields] = &[
          healthCheckNodePort internalTrafficPolicy ipFamilies ipFamilyPolicy loadBalancerClass ports publishNotReadyAddresses selector \
          sessionAffinity trafficDistribution type",
         &[
-            // If `loadBalancerSourceRanges` is set, the load balancer's addresses accept no connections at all.
+            // A warning is safe: with `loadBalancerSourceRanges`, the load balancer accepts no connections at all.
             ("loadBalancerIP loadBalancerSourceRanges", Warned(NonEmpty)),
             (
                 "sessionAffinityConfig",
@@ -558,15 +567,16 @@ static OTHER_TYPES: &[Fields] = &[
     (
         "VolumeResourceRequirements",
         "requests",
-        &[("limits", Info("no volume is ever larger than asked for"))],
+        &[("limits", Info("no volume is ever larger than its request"))],
     ),
 ];
 
-const PROFILE_FILE: Row = (
+// The two fields that AppArmor profiles and seccomp profiles share.
+const LOCALHOST_PROFILE_ROW: FieldRow = (
     "localhostProfile",
     Info("only with the type Localhost, which is refused"),
 );
-const PROFILE_TYPE: Row = (
+const PROFILE_TYPE_ROW: FieldRow = (
     "type",
     Refused(
         Is(&["Localhost"]),

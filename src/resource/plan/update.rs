@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::super::request::{Plan, Splice, Stamp, Status};
+use super::super::request::{Plan, PlanInputs, ReplyRevision, Status};
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::Causes;
 use super::codec;
-use super::decode::{Decoded, claimed_revision};
+use super::decode::{Decoded, sent_resource_version};
 use super::escalation;
 use super::unsupported_fields;
 use super::{
-    Context, Stored, admission, allocation, certificates, claims, definitions, managed_fields,
-    pod_range, registration, webhooks,
+    Context, StoredObject, admission, allocation, certificates, claims, definitions,
+    managed_fields, pod_range, registration, webhooks,
 };
 
 /// Metadata that clients cannot change.
@@ -28,13 +28,17 @@ const IMMUTABLE_METADATA: [&str; 8] = [
     "uid",
 ];
 
-pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+pub(super) fn plan(
+    ctx: &Context<'_>,
+    body: &Value,
+    inputs: &mut PlanInputs<'_>,
+) -> Result<Plan, Status> {
     let mut decoded = ctx.decode(body)?;
-    ctx.match_path(&mut decoded.object)?;
-    let stored = ctx.load()?;
+    ctx.check_or_fill_name(&mut decoded.object)?;
+    let stored = ctx.load_stored()?;
     let is_conditional = check_preconditions(ctx, &stored, &decoded.object)?;
     require_resource_version(ctx, is_conditional)?;
-    replace(ctx, stored, decoded, is_conditional, stamp)
+    replace(ctx, stored, decoded, is_conditional, inputs)
 }
 
 /// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
@@ -56,7 +60,7 @@ pub(super) fn require_resource_version(
 /// both. Returns true if the client sent a resourceVersion, which makes the update conditional.
 pub(super) fn check_preconditions(
     ctx: &Context<'_>,
-    stored: &Stored,
+    stored: &StoredObject,
     object: &Value,
 ) -> Result<bool, Status> {
     let name = ctx.name()?;
@@ -70,28 +74,28 @@ pub(super) fn check_preconditions(
         );
         return Err(Status::conflict(ctx.kind, name, &why));
     }
-    let claimed = claimed_revision(ctx.kind, name, object)?;
-    if claimed.is_some_and(|claimed| claimed != stored.revision.to_string()) {
+    let sent_version = sent_resource_version(ctx.kind, name, object)?;
+    if sent_version.is_some_and(|sent_version| sent_version != stored.revision.to_string()) {
         return Err(Status::modified(ctx.kind, name));
     }
-    Ok(claimed.is_some())
+    Ok(sent_version.is_some())
 }
 
 /// Replaces the stored object with the client's object. Fields that a client may not change keep their stored values.
 pub(super) fn replace(
     ctx: &Context<'_>,
-    stored: Stored,
+    stored: StoredObject,
     decoded: Decoded,
     is_conditional: bool,
-    stamp: &mut Stamp<'_>,
+    inputs: &mut PlanInputs<'_>,
 ) -> Result<Plan, Status> {
     let mut object = decoded.object;
     let rules = &ctx.kind.rules;
     let current = &stored.object;
-    let restore_warnings = restore_and_default(ctx, &mut object, current);
+    let restore_warnings = restore_and_set_defaults(ctx, &mut object, current);
     let mut object = webhooks::mutate(ctx, object, current, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
-        restore_and_default(ctx, &mut object, current);
+        restore_and_set_defaults(ctx, &mut object, current);
         Ok(object)
     })?;
     let mut causes = Causes::default();
@@ -108,29 +112,30 @@ pub(super) fn replace(
     }
     escalation::check(ctx, &object, Some(current))?;
     certificates::check_attest_permission(ctx, &object)?;
-    let admitted = admission::admit(ctx, &object, Some(current), stamp)?;
-    let allocated = allocation::allocate(ctx, &mut object, Some(current), stamp)?;
+    let admission_result = admission::admit(ctx, &object, Some(current), inputs)?;
+    let allocations = allocation::allocate(ctx, &mut object, Some(current), inputs)?;
     webhooks::validate(ctx, &object, current)?;
     bump_generation(ctx, &mut object, current);
     let mut warnings = decoded.warnings;
     warnings.extend(unsupported_warnings);
     warnings.extend(restore_warnings);
     let pod_range_changes = pod_range::allocate(ctx, &mut object);
-    definitions::establish(ctx, &mut object, stamp.now);
-    managed_fields::update(ctx, &mut object, current, decoded.managed, stamp.now);
+    definitions::establish(ctx, &mut object, inputs.now);
+    managed_fields::update(ctx, &mut object, current, decoded.managed, inputs.now);
     let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
     super::add_changes(&mut plan.transactions, pod_range_changes);
     // A removed object has already released its addresses and ports.
     if !is_removable(&object) {
-        allocated.add_to(&mut plan.transactions);
-        warnings.extend(admitted.add_to(ctx, &mut plan.transactions));
+        allocations.add_to(&mut plan.transactions);
+        warnings.extend(admission_result.add_to(ctx, &mut plan.transactions));
     }
     plan.reply.warnings = warnings;
     Ok(plan)
 }
 
-/// Restores the fields that a client may not change, and adds defaults. Returns warnings about the ignored changes.
-fn restore_and_default(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
+/// Resets the fields that a client may not change to their stored values, and adds defaults. Returns warnings about the
+/// ignored changes.
+fn restore_and_set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
     let rules = &ctx.kind.rules;
     restore_metadata(object, current);
     let restore_warnings = registration::restore(ctx, object, Some(current));
@@ -138,22 +143,22 @@ fn restore_and_default(ctx: &Context<'_>, object: &mut Value, current: &Value) -
         copy_field(object, current, "status");
     }
     (rules.restore_fields)(object, current);
-    (rules.default)(object);
+    (rules.set_defaults)(object);
     restore_warnings
 }
 
 /// Stores the object, or removes it if its deletion can now finish (see [`is_removable`]).
 pub(super) fn put_or_remove(
     ctx: &Context<'_>,
-    stored: Stored,
+    stored: StoredObject,
     object: &Value,
     is_conditional: bool,
 ) -> Result<Plan, Status> {
     if !is_removable(object) {
-        return ctx.put(stored, object, is_conditional);
+        return ctx.plan_put(stored, object, is_conditional);
     }
-    let reply = super::reply(200, codec::encode(object), Some(Splice::Committed));
-    Ok(ctx.remove(stored, reply, is_conditional))
+    let reply = super::reply(200, codec::encode(object), Some(ReplyRevision::Committed));
+    Ok(ctx.plan_remove(stored, reply, is_conditional))
 }
 
 /// Whether the object can be removed now: it is being deleted, and has no grace period and no finalizers left. A
@@ -178,11 +183,11 @@ pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &V
         resource.is_new_generation(object, current)
     } else {
         // Only PodTemplates have a top-level `template`.
-        let has_changed = |part| object.get(part) != current.get(part);
-        ctx.kind.rules.generation
-            && (has_changed("spec")
-                || has_changed("template")
-                || has_changed_annotations(ctx, object, current))
+        let differs = |field| object.get(field) != current.get(field);
+        ctx.kind.rules.has_generation
+            && (differs("spec")
+                || differs("template")
+                || has_deployment_annotation_change(ctx, object, current))
     };
     if has_changed {
         let generation = current["metadata"]["generation"].as_i64().unwrap_or(0);
@@ -192,7 +197,7 @@ pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &V
 
 /// Whether a client has changed the annotations of a Deployment. Kubernetes treats this like a change of the spec,
 /// because the ReplicaSets inherit the annotations. Changes by the Deployment controller do not count.
-fn has_changed_annotations(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
+fn has_deployment_annotation_change(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
     fn annotations(object: &Value) -> Option<&Map<String, Value>> {
         let annotations = object["metadata"]["annotations"].as_object();
         annotations.filter(|annotations| !annotations.is_empty())

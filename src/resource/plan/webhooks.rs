@@ -17,18 +17,20 @@ use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::limits::shorten_message;
 use crate::resource::outside::Question;
 use crate::resource::patch;
-use crate::resource::request::{OWN_USERS, PatchType, Request, Status, Verb};
+use crate::resource::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status, Verb};
 use crate::resource::schema::json::{memory_bytes, non_empty_str};
 use crate::resource::webhook::matching::Target;
-use crate::resource::webhook::{GROUP, Hook, HookKind, Verdict, all, conditions, policy};
+use crate::resource::webhook::{GROUP, Hook, HookKind, Verdict, all_hooks, conditions, policy};
 use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
 const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";
-/// The maximum number of warnings that policies and webhooks add to one request. A response carries no more than this.
+/// The maximum number of warnings that policies and webhooks add to one request. An HTTP response cannot carry more.
 const WARNINGS_MAX: usize = 32;
-/// The user names of Kubernetes' own controllers start with this prefix. Admission policies often exempt these users.
+/// The user names of Kubernetes' own controllers start with this prefix. Kagero's controllers appear to admission under
+/// such names, because admission policies often exempt these users.
 const CONTROLLER_USER_PREFIX: &str = "system:serviceaccount:kube-system:";
+/// The groups of Kubernetes' own controllers.
 const CONTROLLER_GROUPS: [&str; 3] = [
     "system:serviceaccounts",
     "system:serviceaccounts:kube-system",
@@ -38,16 +40,17 @@ const CONTROLLER_GROUPS: [&str; 3] = [
 /// The maximum memory of all copies that one plan makes for webhooks, in bytes. Each webhook gets its own copy of each
 /// object. Making this many copies takes a few seconds.
 const COPIED_BYTES_MAX: usize = 1 << 30;
-/// If the questions of a plan take this much memory, in bytes, the other webhooks are called after these have answered.
+/// The maximum memory of a plan's unanswered questions, in bytes. A [`Question`] is a webhook call that must still be
+/// made. When the limit is reached, the remaining webhooks are called only after these questions have been answered.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The estimated memory of a question without its objects and its CA bundle, in bytes.
 const QUESTION_BYTES: usize = 8 << 10;
 
 /// Counts the memory of the copies that one plan makes for webhooks, in bytes.
 #[derive(Default)]
-pub(super) struct Copies {
+pub(super) struct CopiedBytes {
     total: Cell<usize>,
-    /// The copies in questions that have no answer yet.
+    /// The part of `total` that is in questions without an answer.
     pending: Cell<usize>,
 }
 
@@ -78,7 +81,8 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     if resource.group == GROUP {
         return false;
     }
-    let hooks = [HookKind::Mutating, HookKind::Validating].map(|hook_kind| all(view, hook_kind));
+    let hooks =
+        [HookKind::Mutating, HookKind::Validating].map(|hook_kind| all_hooks(view, hook_kind));
     let row = kind.row();
     let has_webhook = |operation: &&'static str| {
         let target = Target {
@@ -88,10 +92,10 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
             name: None,
         };
         let mut hooks = hooks.iter().flatten();
-        hooks.any(|hook| hook.matching.version(&target).is_some())
+        hooks.any(|hook| hook.matching.matched_version(&target).is_some())
     };
-    // Admission policies are applied during planning, so they do not matter here for a client's request. They do
-    // matter for a controller's request, because only some writes of controllers go through admission.
+    // For a client's request, planning always applies the admission policies, so they do not matter here. A
+    // controller's request goes through admission only if this function returns true, so its policies count too.
     operations(request).iter().any(has_webhook)
         || request.is_internal() && needs_cel_evaluation(view, request, &row)
 }
@@ -106,21 +110,26 @@ pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_
         name: None,
     };
     let mutating_flags = [true, false].into_iter();
-    let mut combinations =
-        mutating_flags.flat_map(|mutating| operations(request).iter().map(move |o| (mutating, *o)));
+    let mut combinations = mutating_flags.flat_map(|mutating| {
+        operations(request)
+            .iter()
+            .map(move |operation| (mutating, *operation))
+    });
     let has_conditions = |hook: &Arc<Hook>| {
         let mut operations = operations(request).iter();
         !hook.conditions.is_empty()
-            && operations.any(|operation| hook.matching.version(&target(operation)).is_some())
+            && operations
+                .any(|operation| hook.matching.matched_version(&target(operation)).is_some())
     };
     let hooks = [HookKind::Mutating, HookKind::Validating].into_iter();
     combinations
         .any(|(mutating, operation)| policy::any_policy_matches(view, mutating, &target(operation)))
         || hooks
-            .flat_map(|hook_kind| all(view, hook_kind))
+            .flat_map(|hook_kind| all_hooks(view, hook_kind))
             .any(|hook| has_conditions(&hook))
 }
 
+/// The admission operations that a request may turn out to be. A patch may also create the object.
 fn operations(request: &Request) -> &'static [&'static str] {
     match &request.verb {
         Verb::Create(_) => &["CREATE"],
@@ -131,8 +140,8 @@ fn operations(request: &Request) -> &'static [&'static str] {
     }
 }
 
-/// Lets the mutating webhooks change an object, one after the other. `normalize` turns the result of a patch into a
-/// normalized object.
+/// Lets the mutating webhooks change an object, one after the other. `normalize` is called on the result of each patch;
+/// callers use it to decode the result and apply defaults.
 pub(super) fn mutate(
     ctx: &Context<'_>,
     mut object: Value,
@@ -146,6 +155,7 @@ pub(super) fn mutate(
     }
     // The object as it was before the first change by a webhook.
     let mut original = None;
+    // `reinvocable` has the indexes of the called webhooks that want a second call if a later one changes the object.
     let (mut reinvocable, mut to_reinvoke) = (Vec::new(), BTreeSet::<usize>::new());
     // Calls one webhook. Returns whether it was called, and whether it changed the object.
     let mut call_webhook = |hook: &Hook| {
@@ -190,6 +200,7 @@ pub(super) fn mutate(
     for index in to_reinvoke {
         call_webhook(&hooks[index])?;
     }
+    // If the webhooks have changed the object, run the policies again that ask for reinvocation.
     if original.is_some_and(|original| original != object) {
         object = policies::mutate(ctx, object, before, true, normalize)?;
     }
@@ -251,7 +262,7 @@ fn run_webhooks(ctx: &Context<'_>, hook_kind: HookKind, change: Change<'_>) -> R
 enum CallState {
     /// The webhook does not match the request.
     NotMatched,
-    /// The webhook has not been called yet.
+    /// The webhook must be called, and its response is not available yet.
     Pending,
     /// The webhook has responded or timed out. The string is the API version of the object sent to the webhook.
     Responded(Verdict, String),
@@ -263,7 +274,7 @@ impl Context<'_> {
         !self.request.is_internal() || self.request.options.heard.is_some()
     }
 
-    /// Adds a warning for the client, unless the request has enough warnings.
+    /// Adds a warning for the client, unless the request already has [`WARNINGS_MAX`] warnings.
     pub(super) fn warn(&self, text: String) {
         let mut warnings = self.warnings.borrow_mut();
         if warnings.len() < WARNINGS_MAX {
@@ -275,10 +286,10 @@ impl Context<'_> {
     /// writes to `status`, as in Kubernetes. So a webhook for CustomResourceDefinitions cannot stop Kagero from
     /// removing their finalizer.
     fn subresource(&self) -> &str {
-        let is_internal =
+        let counts_as_status =
             self.request.is_internal() && self.kind.built_in_kind() == "CustomResourceDefinition";
         let requested = self.request.subresource.as_deref();
-        requested.unwrap_or(if is_internal { "status" } else { "" })
+        requested.unwrap_or(if counts_as_status { "status" } else { "" })
     }
 
     /// The properties of a change that webhook rules are matched against.
@@ -296,12 +307,14 @@ impl Context<'_> {
         if !self.is_subject_to_admission() || self.kind.group == GROUP {
             return Vec::new();
         }
-        all(self.view, hook_kind)
+        all_hooks(self.view, hook_kind)
     }
 
+    /// Checks whether the webhook matches the change. If it does, returns its response or records that it must be
+    /// called.
     fn call_state(&self, hook: &Hook, change: Change<'_>) -> Result<CallState, Status> {
         let target = self.target(change);
-        let Some(version) = hook.matching.version(&target) else {
+        let Some(version) = hook.matching.matched_version(&target) else {
             return Ok(CallState::NotMatched);
         };
         let namespace = self.namespace_of(change)?;
@@ -311,8 +324,8 @@ impl Context<'_> {
         if !is_selected {
             return Ok(CallState::NotMatched);
         }
-        let bytes = self.count_copy(hook, change)?;
-        if self.copies.pending.get() >= PENDING_BYTES_MAX {
+        let bytes = self.add_copied_bytes(hook, change)?;
+        if self.webhook_copies.pending.get() >= PENDING_BYTES_MAX {
             return Ok(CallState::Pending);
         }
         let version = if self.kind.rules.custom.is_some() {
@@ -325,7 +338,7 @@ impl Context<'_> {
         let before = self.convert_to(change.before, version)?;
         let variables =
             conditions::variables(&object, &before, &admission_request, self.authorizer());
-        match conditions::all_hold(&hook.conditions, &variables, &self.steps) {
+        match conditions::all_hold(&hook.conditions, &variables, &self.cel_budget) {
             Ok(true) => {}
             Ok(false) => return Ok(CallState::NotMatched),
             Err(why) => {
@@ -343,18 +356,21 @@ impl Context<'_> {
         admission_request["oldObject"] = before;
         let state = self.lookup_response(hook, admission_request, version);
         if matches!(state, CallState::Pending) {
-            self.copies.pending.set(self.copies.pending.get() + bytes);
+            self.webhook_copies
+                .pending
+                .set(self.webhook_copies.pending.get() + bytes);
         }
         Ok(state)
     }
 
-    /// Counts the copy of a change for one webhook, and returns its memory in bytes.
-    fn count_copy(&self, hook: &Hook, change: Change<'_>) -> Result<usize, Status> {
-        let objects = memory_bytes(change.object) + memory_bytes(change.before);
+    /// Adds the memory of one webhook's copy of the change to the total, and returns that memory in bytes. Fails if the
+    /// total exceeds [`COPIED_BYTES_MAX`].
+    fn add_copied_bytes(&self, hook: &Hook, change: Change<'_>) -> Result<usize, Status> {
+        let object_bytes = memory_bytes(change.object) + memory_bytes(change.before);
         let bytes =
-            QUESTION_BYTES + objects + hook.server.ca_bundle.len() + hook.server.url().len();
-        let total = self.copies.total.get() + bytes;
-        self.copies.total.set(total);
+            QUESTION_BYTES + object_bytes + hook.server.ca_bundle.len() + hook.server.url().len();
+        let total = self.webhook_copies.total.get() + bytes;
+        self.webhook_copies.total.set(total);
         if total > COPIED_BYTES_MAX {
             self.questions.borrow_mut().clear();
             return Err(Status::too_large(format!(
@@ -377,14 +393,14 @@ impl Context<'_> {
             self.needs_webhook_call.set(true);
             return CallState::Pending;
         };
-        let (id, uid) = answers.identify(&hook.id, &admission_request);
+        let (id, uid) = answers.question_id_and_uid(&hook.id, &admission_request);
         if let Some(answer) = answers.answer(id) {
             let review = answer.as_ref().as_ref().ok();
             let annotations =
                 review.and_then(|review| review["response"]["auditAnnotations"].as_object());
             for (key, text) in annotations.into_iter().flatten() {
                 let key = format!("{}/{key}", hook.name);
-                let mut notes = self.notes.borrow_mut();
+                let mut notes = self.audit_notes.borrow_mut();
                 notes.add(key, text.as_str().unwrap_or_default());
             }
             let verdict = Verdict::read(hook, &uid, &answer);
@@ -400,7 +416,7 @@ impl Context<'_> {
             id,
             server: hook.server.clone(),
             body: json!({
-                "apiVersion": format!("admission.k8s.io/{}", hook.version),
+                "apiVersion": format!("admission.k8s.io/{}", hook.review_version),
                 "kind": "AdmissionReview",
                 "request": admission_request,
             }),
@@ -422,7 +438,7 @@ impl Context<'_> {
         self.namespace_object()
     }
 
-    /// Converts an object to this version of its custom resource. Built-in kinds are not converted.
+    /// Converts a custom object to the given API version. Built-in kinds are not converted.
     fn convert_to(&self, object: &Value, version: &str) -> Result<Value, Status> {
         if self.kind.rules.custom.is_none() || object["kind"] != self.kind.kind {
             return Ok(object.clone());
@@ -466,16 +482,16 @@ impl Context<'_> {
             attributes["subResource"] = json!(subresource);
             attributes["requestSubResource"] = json!(subresource);
         }
-        let options = match &request.verb {
+        let options_kind = match &request.verb {
             Verb::Create(_) => "CreateOptions",
             Verb::Update(_) => "UpdateOptions",
             Verb::Patch(..) => "PatchOptions",
             Verb::Delete(_) | Verb::DeleteCollection { .. } => "DeleteOptions",
             Verb::Connect(_) => return attributes,
         };
-        attributes["options"] = json!({"apiVersion": "meta.k8s.io/v1", "kind": options});
+        attributes["options"] = json!({"apiVersion": "meta.k8s.io/v1", "kind": options_kind});
         let manager = &request.options.field_manager;
-        if !manager.is_empty() && options != "DeleteOptions" {
+        if !manager.is_empty() && options_kind != "DeleteOptions" {
             attributes["options"]["fieldManager"] = json!(manager);
         }
         attributes
@@ -484,7 +500,7 @@ impl Context<'_> {
     /// The user who sent the request. Kagero's controllers appear under the names of Kubernetes' controllers.
     fn user_info(&self) -> Value {
         let request = self.request;
-        match request.user.strip_prefix(OWN_USERS) {
+        match request.user.strip_prefix(INTERNAL_USER_PREFIX) {
             Some(name) => {
                 json!({"username": format!("{CONTROLLER_USER_PREFIX}{name}"), "groups": CONTROLLER_GROUPS})
             }

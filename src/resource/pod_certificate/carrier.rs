@@ -27,7 +27,7 @@ const VOLUME_POINTERS: [&str; 4] = [
 
 /// Replaces the `podCertificate` sources in a stored object by placeholders. Returns `None` in the usual case that the
 /// object has no `podCertificate` source.
-pub(crate) fn pack(json: &[u8]) -> Option<Value> {
+pub(crate) fn insert_placeholders(json: &[u8]) -> Option<Value> {
     let text = std::str::from_utf8(json).ok();
     let text = text.filter(|text| text.contains("\"podCertificate\""))?;
     let mut object = serde_json::from_str(text).ok()?;
@@ -39,8 +39,8 @@ pub(crate) fn pack(json: &[u8]) -> Option<Value> {
     Some(object)
 }
 
-/// The reverse of [`pack`]: replaces the placeholders in an object by the real sources.
-pub fn unpack(object: &mut Value) {
+/// The reverse of [`insert_placeholders`]: replaces the placeholders in an object by the real sources.
+pub fn restore_sources(object: &mut Value) {
     replace_sources(object, |projection| {
         let source = parse_placeholder(projection["clusterTrustBundle"]["name"].as_str()?)?;
         Some(json!({ "podCertificate": source }))
@@ -64,6 +64,7 @@ fn parse_placeholder(name: &str) -> Option<Source> {
     serde_json::from_str(name.strip_prefix(PLACEHOLDER_PREFIX)?).ok()
 }
 
+/// Calls `replacement` on each source of each projected volume, and replaces the source if the result is `Some`.
 fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Value>) {
     fn items_at<'a>(
         value: &'a mut Value,
@@ -75,8 +76,8 @@ fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Va
     for pointer in VOLUME_POINTERS {
         let volumes = items_at(object, pointer);
         for projection in volumes.flat_map(|volume| items_at(volume, "/projected/sources")) {
-            if let Some(other) = replacement(projection) {
-                *projection = other;
+            if let Some(new_projection) = replacement(projection) {
+                *projection = new_projection;
             }
         }
     }
@@ -94,7 +95,7 @@ mod tests {
     fn assert_round_trip<T: Decode + Serialize>(object: &Value, pointer: &str) {
         let typed = T::decode(&object.to_string().into()).unwrap();
         let mut encoded = json!(typed);
-        unpack(&mut encoded);
+        restore_sources(&mut encoded);
         assert_eq!(
             encoded.pointer(pointer),
             Some(object.pointer(pointer).unwrap())

@@ -1,4 +1,5 @@
-//! [`Authorizer`] lets admission rules check the permissions of a request's sender, or of another user.
+//! [`Authorizer`] lets the CEL expressions of admission policies and webhooks check the permissions of a request's
+//! sender, or of another user.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ pub struct Authorizer<'a> {
     sender: User,
     policy: RefCell<Option<Policy>>,
     /// The namespaces whose Roles and RoleBindings are in `policy`.
-    namespaces: RefCell<BTreeSet<String>>,
+    loaded_namespaces: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Authorizer<'a> {
@@ -24,7 +25,7 @@ impl<'a> Authorizer<'a> {
             view,
             sender,
             policy: RefCell::default(),
-            namespaces: RefCell::default(),
+            loaded_namespaces: RefCell::default(),
         }
     }
 
@@ -34,16 +35,20 @@ impl<'a> Authorizer<'a> {
     }
 
     /// The reason why the access is allowed for this user; `None` if it is denied.
-    pub fn decide(&self, user: &User, access: &Access<'_>) -> Option<String> {
+    pub fn reason_if_allowed(&self, user: &User, access: &Access<'_>) -> Option<String> {
         if user.is_master() {
             return Some(format!("members of {MASTERS} may do everything"));
         }
         let mut policy = self.policy.borrow_mut();
         let policy = policy.get_or_insert_with(|| Policy::in_namespace(self.view, ""));
         let namespace = access.namespace();
-        if self.namespaces.borrow_mut().insert(namespace.to_owned()) {
+        if self
+            .loaded_namespaces
+            .borrow_mut()
+            .insert(namespace.to_owned())
+        {
             policy.add_namespace(self.view, namespace);
         }
-        policy.grant(user, access).map(|grant| grant.reason())
+        policy.find_grant(user, access).map(|grant| grant.reason())
     }
 }

@@ -11,14 +11,14 @@ use super::{Access, Policy, Rule, User, path_matches};
 /// The maximum number of single permissions into which a role is split. For example, a rule with 100 verbs and 100
 /// resources is split into 10,000 permissions.
 const PERMISSIONS_MAX: usize = 20_000;
-/// A permission counts once more for each this many bytes of its rule's longest string, because each permission has
-/// its own copy of the strings.
-const PERMISSION_BYTES: usize = 256;
+/// Each permission has its own copy of its rule's strings. So a permission counts as `1 + n / BYTES_PER_PERMISSION`
+/// permissions, where `n` is the length of the rule's longest string.
+const BYTES_PER_PERMISSION: usize = 256;
 /// The maximum number of steps for comparing a role with a user's rules. A step compares two short strings. This many
 /// steps take about 0.2 s.
 const STEPS_MAX: usize = 50_000_000;
-/// A string costs one more step for each this many bytes.
-const STEP_BYTES: usize = 16;
+/// Comparing a string of `n` bytes costs `1 + n / BYTES_PER_STEP` steps.
+const BYTES_PER_STEP: usize = 16;
 /// The maximum number of missing permissions that an error message lists.
 const LISTED_MAX: usize = 10;
 
@@ -49,10 +49,11 @@ impl Policy {
             .grants(user, namespace)
             .map(|grant| grant.rule)
             .collect();
-        let steps = Steps(Cell::new(STEPS_MAX));
+        let steps = StepBudget(Cell::new(STEPS_MAX));
         let is_held = |rule: &Rule| {
+            // Each held rule costs at least one step.
             let mut held = held.iter().take_while(|_| steps.spend(""));
-            held.any(|own| covers(own, rule, &steps))
+            held.any(|held_rule| covers(held_rule, rule, &steps))
         };
         let (mut missing, mut permission_count) = (Vec::new(), 0_usize);
         for rule in wanted.iter().filter(|rule| !is_held(rule)) {
@@ -60,7 +61,7 @@ impl Policy {
             if permission_count > PERMISSIONS_MAX {
                 return Err(MissingPermissions::TooManyRules);
             }
-            missing.extend(split(rule).filter(|rule| !is_held(rule)));
+            missing.extend(split_into_permissions(rule).filter(|rule| !is_held(rule)));
         }
         if steps.0.get() == 0 {
             return Err(MissingPermissions::TooManyRules);
@@ -126,17 +127,17 @@ fn rule_text(rule: &Rule) -> String {
 }
 
 /// How many steps are left for comparing rules.
-struct Steps(Cell<usize>);
+struct StepBudget(Cell<usize>);
 
-impl Steps {
-    /// Counts the steps for reading a string. Returns false if no steps are left.
+impl StepBudget {
+    /// Subtracts the steps for reading a string. Returns false if no steps are left.
     fn spend(&self, text: &str) -> bool {
-        let left = self.0.get().saturating_sub(1 + text.len() / STEP_BYTES);
-        self.0.set(left);
-        left > 0
+        let remaining = self.0.get().saturating_sub(1 + text.len() / BYTES_PER_STEP);
+        self.0.set(remaining);
+        remaining > 0
     }
 
-    /// Whether an item of the list matches. False if no steps are left.
+    /// Whether an item of the list matches. Spends steps on each item, and returns false if no steps are left.
     fn any(&self, list: &[String], is_match: impl Fn(&str) -> bool) -> bool {
         for item in list {
             if !self.spend(item) {
@@ -151,7 +152,7 @@ impl Steps {
 }
 
 /// Whether the rule `held` allows everything that the rule `wanted` allows. False if no steps are left.
-fn covers(held: &Rule, wanted: &Rule, steps: &Steps) -> bool {
+fn covers(held: &Rule, wanted: &Rule, steps: &StepBudget) -> bool {
     let contains = |list: &[String], wanted: &str| steps.any(list, |item| item == wanted);
     let covers_list = |held: &[String], wanted: &[String]| {
         contains(held, "*") || wanted.iter().all(|item| contains(held, item))
@@ -175,7 +176,8 @@ fn covers(held: &Rule, wanted: &Rule, steps: &Steps) -> bool {
         && wanted.urls.iter().all(covers_path)
 }
 
-/// The number of rules that [`split`] returns. Rules with long strings count several times.
+/// The number of rules that [`split_into_permissions`] returns. If the rule has long strings, the number is multiplied
+/// (see [`BYTES_PER_PERMISSION`]).
 fn count_permissions(rule: &Rule) -> usize {
     let choices = |list: &Vec<String>| list.len().max(1);
     let targets = choices(&rule.api_groups)
@@ -185,12 +187,12 @@ fn count_permissions(rule: &Rule) -> usize {
     let longest = rule.strings().map(String::len).max().unwrap_or(0);
     targets
         .saturating_mul(choices(&rule.verbs))
-        .saturating_mul(1 + longest / PERMISSION_BYTES)
+        .saturating_mul(1 + longest / BYTES_PER_PERMISSION)
 }
 
 /// Splits a rule into single permissions, each with one verb and one resource or path. They are checked separately,
 /// because a user may get each permission from a different role.
-fn split(rule: &Rule) -> impl Iterator<Item = Rule> {
+fn split_into_permissions(rule: &Rule) -> impl Iterator<Item = Rule> {
     let list_of = |text: &String| vec![text.clone()];
     let mut permissions = Vec::new();
     for verb in &rule.verbs {
@@ -203,18 +205,18 @@ fn split(rule: &Rule) -> impl Iterator<Item = Rule> {
         }
         for group in &rule.api_groups {
             for resource in &rule.resources {
-                let unnamed = Rule {
+                let without_name = Rule {
                     verbs: list_of(verb),
                     api_groups: list_of(group),
                     resources: list_of(resource),
                     ..Rule::default()
                 };
                 if rule.resource_names.is_empty() {
-                    permissions.push(unnamed.clone());
+                    permissions.push(without_name.clone());
                 }
                 permissions.extend(rule.resource_names.iter().map(|name| Rule {
                     resource_names: list_of(name),
-                    ..unnamed.clone()
+                    ..without_name.clone()
                 }));
             }
         }

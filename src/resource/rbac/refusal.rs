@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use serde_json::json;
 
-use super::{Access, Policy, SERVICE_ACCOUNT, Target, User};
+use super::{Access, Policy, SERVICE_ACCOUNT_PREFIX, Target, User};
 use crate::resource::Status;
 
 /// The roles that every cluster has, from the fewest permissions to the most. `cluster-admin` is never proposed,
@@ -29,19 +29,19 @@ impl Policy {
                 namespace,
                 name,
             } => {
-                let kind = qualified(resource, group, "");
-                let full_resource = qualified(resource, "", subresource);
+                let group_resource = qualified_resource(resource, group, "");
+                let full_resource = qualified_resource(resource, "", subresource);
                 let location = match namespace {
                     "" => "at the cluster scope".to_owned(),
                     namespace => format!("in the namespace {namespace:?}"),
                 };
-                let object = if name.is_empty() {
+                let name_text = if name.is_empty() {
                     String::new()
                 } else {
                     format!(" {name:?}")
                 };
                 let message_head = format!(
-                    "{kind}{object} is forbidden: User {user_name:?} cannot {verb} resource {full_resource:?} in API group {group:?} {location}"
+                    "{group_resource}{name_text} is forbidden: User {user_name:?} cannot {verb} resource {full_resource:?} in API group {group:?} {location}"
                 );
                 let mut details = json!({"kind": resource});
                 for (field, value) in [("group", group), ("name", name)] {
@@ -66,44 +66,38 @@ impl Policy {
     /// just this access.
     fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
         let namespace = access.namespace();
-        let subject = subject(&user.name);
+        let subject_flag = subject_flag(&user.name);
         let default_role = DEFAULT_ROLES.into_iter().find(|role| {
             let rules = self.roles.get(&super::ObjectKey::new("", *role));
             rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(access)))
         });
-        let user_name = user.name.strip_prefix(SERVICE_ACCOUNT);
+        let user_name = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX);
         let user_name = user_name.unwrap_or(&user.name).replace(['/', '%'], "-");
         let namespace_flag = match namespace {
             "" => String::new(),
-            namespace => format!(" -n {}", quoted(namespace)),
+            namespace => format!(" -n {}", shell_quote(namespace)),
         };
         // A user who may impersonate any name may also impersonate an administrator. So propose only the requested
         // name.
         let is_impersonation = access.verb == "impersonate";
-        // The first default role that may read Secrets is `edit`, which may also run pods and change most objects.
-        let is_secret = matches!(
-            access.target,
-            Target::Resource {
-                group: "",
-                resource: "secrets",
-                ..
-            }
-        );
+        // The first default role that may read Secrets is `edit`, which may also run pods and change most objects. So
+        // propose a new, narrow role instead.
+        let is_secret = targets_secrets(access);
         if let Some(role) = default_role.filter(|_| !is_impersonation && !is_secret) {
-            let name = quoted(&format!("{user_name}-{role}"));
+            let name = shell_quote(&format!("{user_name}-{role}"));
             return match namespace {
                 "" => format!(
-                    "kubectl create clusterrolebinding {name} --clusterrole={role} {subject}"
+                    "kubectl create clusterrolebinding {name} --clusterrole={role} {subject_flag}"
                 ),
                 _ => format!(
-                    "kubectl create rolebinding {name}{namespace_flag} --clusterrole={role} {subject}"
+                    "kubectl create rolebinding {name}{namespace_flag} --clusterrole={role} {subject_flag}"
                 ),
             };
         }
-        let verb = quoted(access.verb);
+        let verb = shell_quote(access.verb);
         let (target_flag, target_name) = match access.target {
             Target::Path(path) => {
-                let target_flag = format!("--non-resource-url={}", quoted(path));
+                let target_flag = format!("--non-resource-url={}", shell_quote(path));
                 (target_flag, path.trim_start_matches('/').to_owned())
             }
             Target::Resource {
@@ -113,49 +107,62 @@ impl Policy {
                 name,
                 ..
             } => {
-                let target_name = qualified(resource, group, subresource);
-                let target_flag = format!("--resource={}", quoted(&target_name));
-                // A rule with names never allows a create.
+                let target_name = qualified_resource(resource, group, subresource);
+                let target_flag = format!("--resource={}", shell_quote(&target_name));
+                // A rule with `resourceNames` never allows a create request.
                 if is_impersonation || is_secret && !name.is_empty() && access.verb != "create" {
-                    let flags = format!("{target_flag} --resource-name={}", quoted(name));
+                    let flags = format!("{target_flag} --resource-name={}", shell_quote(name));
                     (flags, format!("{target_name}-{name}"))
                 } else {
                     (target_flag, target_name)
                 }
             }
         };
-        // Each permission gets its own role name. Otherwise a second command for the same user would fail.
-        let name =
-            quoted(&format!("{user_name}-{}-{target_name}", access.verb).replace(['/', '%'], "-"));
-        let scope = if namespace.is_empty() { "cluster" } else { "" };
+        // Each permission gets its own role name. Otherwise a second command for the same user would fail, because the
+        // role already exists.
+        let name = format!("{user_name}-{}-{target_name}", access.verb);
+        let name = shell_quote(&name.replace(['/', '%'], "-"));
+        let kind_prefix = if namespace.is_empty() { "cluster" } else { "" };
         let mut fix_command = format!(
-            "kubectl create {scope}role {name}{namespace_flag} --verb={verb} {target_flag}"
+            "kubectl create {kind_prefix}role {name}{namespace_flag} --verb={verb} {target_flag}"
         );
         let _ = write!(
             fix_command,
-            " && kubectl create {scope}rolebinding {name}{namespace_flag} --{scope}role={name} {subject}"
+            " && kubectl create {kind_prefix}rolebinding {name}{namespace_flag} --{kind_prefix}role={name} {subject_flag}"
         );
         fix_command
     }
 }
 
+fn targets_secrets(access: &Access<'_>) -> bool {
+    matches!(
+        access.target,
+        Target::Resource {
+            group: "",
+            resource: "secrets",
+            ..
+        }
+    )
+}
+
 /// Formats a resource as kubectl expects it, e.g. `deployments.apps/scale`.
-fn qualified(resource: &str, group: &str, subresource: &str) -> String {
+fn qualified_resource(resource: &str, group: &str, subresource: &str) -> String {
     let dot = if group.is_empty() { "" } else { "." };
     let slash = if subresource.is_empty() { "" } else { "/" };
     format!("{resource}{dot}{group}{slash}{subresource}")
 }
 
-fn subject(user: &str) -> String {
-    match user.strip_prefix(SERVICE_ACCOUNT) {
-        Some(account) => format!("--serviceaccount={}", quoted(account)),
-        None => format!("--user={}", quoted(user)),
+/// The kubectl flag that names the user as the subject of a binding.
+fn subject_flag(user: &str) -> String {
+    match user.strip_prefix(SERVICE_ACCOUNT_PREFIX) {
+        Some(account) => format!("--serviceaccount={}", shell_quote(account)),
+        None => format!("--user={}", shell_quote(user)),
     }
 }
 
 /// Quotes a word for a shell. An administrator will paste the command into a shell, and the names in the command come
 /// from certificates and tokens, which may contain any characters.
-fn quoted(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:@/,=+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::escalation::MissingPermissions;
 use super::*;
 
+/// Builds a policy from roles and bindings. Each key has the form `<plural> <namespace>/<name>`.
 fn policy(objects: &[(&str, Value)]) -> Policy {
     let mut policy = Policy::default();
     for (key, object) in objects {
@@ -23,14 +24,15 @@ fn binding(kind: &str, role: &str, subjects: Value) -> Value {
     json!({"roleRef": {"kind": kind, "name": role}, "subjects": subjects})
 }
 
-/// A small team: `ann` edits in `shop`, `bob` reads everywhere, the ServiceAccount `ci` may only see one Secret.
+/// The policy of a small team. `ann` may edit pods in the namespace `shop`. `bob` may read pods and Deployments in all
+/// namespaces. The ServiceAccount `ci` may read only one Secret.
 fn team_policy() -> Policy {
-    let read = ["get", "list", "watch"];
+    let read_verbs = ["get", "list", "watch"];
     policy(&[
         (
             "clusterroles /view",
             role(
-                json!([{"verbs": read, "apiGroups": ["", "apps"], "resources": ["pods", "deployments"]}]),
+                json!([{"verbs": read_verbs, "apiGroups": ["", "apps"], "resources": ["pods", "deployments"]}]),
             ),
         ),
         (
@@ -155,14 +157,14 @@ fn rules_allow_what_they_say_and_nothing_else() {
     ];
     for (verb, group, resource, namespace, name, expected) in table {
         let access = Access::to(verb, group, resource, namespace).named(name);
-        let allowed = [0, 1, 2].map(|person| policy.allows(&users[person], &access));
+        let allowed = [0, 1, 2].map(|user_index| policy.allows(&users[user_index], &access));
         assert_eq!(allowed, expected, "{access:?}");
     }
 }
 
 #[test]
 fn only_cluster_role_bindings_grant_paths() {
-    let (policy, users) = (team_policy(), users());
+    let (policy, [ann, bob, _]) = (team_policy(), users());
     for (path, expected) in [
         ("/metrics", true),
         ("/metrics/x", false),
@@ -174,9 +176,9 @@ fn only_cluster_role_bindings_grant_paths() {
             verb: "get",
             target,
         };
-        assert_eq!(policy.allows(&users[1], &access), expected, "{path}");
+        assert_eq!(policy.allows(&bob, &access), expected, "{path}");
         assert!(
-            !policy.allows(&users[0], &access),
+            !policy.allows(&ann, &access),
             "a RoleBinding should not grant access to paths"
         );
     }
@@ -184,7 +186,7 @@ fn only_cluster_role_bindings_grant_paths() {
 
 #[test]
 fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
-    let pods = Access::to("get", "", "pods", "bank");
+    let get_pods = Access::to("get", "", "pods", "bank");
     let [_, bob, _] = users();
     let binding_key = format!("clusterrolebindings.{GROUP}//bob");
     for (key, value) in [
@@ -198,7 +200,7 @@ fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
     ] {
         let mut policy = team_policy();
         let mut last_binding = None;
-        assert!(policy.allows_again(&bob, &pods, &mut last_binding));
+        assert!(policy.allows_cached(&bob, &get_pods, &mut last_binding));
         policy.update(
             &key,
             value
@@ -206,13 +208,13 @@ fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
                 .as_deref()
                 .map(str::as_bytes),
         );
-        assert!(!policy.allows(&bob, &pods), "{key}");
+        assert!(!policy.allows(&bob, &get_pods), "{key}");
         assert!(
-            !policy.allows_again(&bob, &pods, &mut last_binding),
+            !policy.allows_cached(&bob, &get_pods, &mut last_binding),
             "{key}"
         );
     }
-    assert!(Policy::default().allows(&User::new("x", &[MASTERS]), &pods));
+    assert!(Policy::default().allows(&User::new("x", &[MASTERS]), &get_pods));
 }
 
 #[test]
@@ -286,36 +288,36 @@ fn names_in_the_proposed_command_are_quoted() {
 fn users_cannot_grant_permissions_that_they_lack() {
     let policy = team_policy();
     let [ann, ..] = users();
-    let wanted = |rule: Value| -> Vec<Rule> { serde_json::from_value(json!([rule])).unwrap() };
-    let pods =
+    let as_rules = |rule: Value| -> Vec<Rule> { serde_json::from_value(json!([rule])).unwrap() };
+    let pod_rule =
         json!({"verbs": ["get", "delete"], "apiGroups": [""], "resources": ["pods", "x/scale"]});
     assert_eq!(
-        policy.check_has_permissions(&ann, "shop", &wanted(pods.clone())),
+        policy.check_has_permissions(&ann, "shop", &as_rules(pod_rule.clone())),
         Ok(())
     );
     assert!(
         policy
-            .check_has_permissions(&ann, "bank", &wanted(pods.clone()))
+            .check_has_permissions(&ann, "bank", &as_rules(pod_rule.clone()))
             .is_err()
     );
     assert!(
         policy
-            .check_has_permissions(&ann, "", &wanted(pods))
+            .check_has_permissions(&ann, "", &as_rules(pod_rule))
             .is_err()
     );
     let with_secrets =
         json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
     let Err(MissingPermissions::Rules(missing)) =
-        policy.check_has_permissions(&ann, "shop", &wanted(with_secrets))
+        policy.check_has_permissions(&ann, "shop", &as_rules(with_secrets))
     else {
         panic!("ann should lack the permission to read secrets");
     };
     assert_eq!(missing.len(), 1);
     assert_eq!(missing[0].resources, ["secrets"]);
     let words: Vec<String> = (0..200).map(|number| format!("w{number}")).collect();
-    let huge = json!({"verbs": words, "apiGroups": [""], "resources": words});
+    let huge_rule = json!({"verbs": words, "apiGroups": [""], "resources": words});
     assert_eq!(
-        policy.check_has_permissions(&ann, "shop", &wanted(huge)),
+        policy.check_has_permissions(&ann, "shop", &as_rules(huge_rule)),
         Err(MissingPermissions::TooManyRules)
     );
     // In `resourceNames`, `*` is an ordinary name and not a wildcard.
@@ -323,7 +325,7 @@ fn users_cannot_grant_permissions_that_they_lack() {
     let star_name_rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["*"]});
     assert!(
         policy
-            .check_has_permissions(&ci, "shop", &wanted(star_name_rule))
+            .check_has_permissions(&ci, "shop", &as_rules(star_name_rule))
             .is_err()
     );
 }
@@ -376,15 +378,17 @@ fn a_role_that_is_expensive_to_compare_is_refused() {
 #[test]
 fn a_repeated_group_is_looked_up_once() {
     let user = User::new("bob", &["readers"; 100]);
+    // The group `readers` has two bindings.
     assert_eq!(team_policy().bindings_of(&user, "shop").count(), 2);
 }
 
 #[test]
 fn a_repeated_check_tries_the_previous_binding_first() {
     let (mut policy, [_, bob, _]) = (team_policy(), users());
-    let (pods, mut last_binding) = (Access::to("get", "", "pods", "bank"), None);
-    assert!(policy.allows_again(&bob, &pods, &mut last_binding));
-    let earlier = binding(
+    let (get_pods, mut last_binding) = (Access::to("get", "", "pods", "bank"), None);
+    assert!(policy.allows_cached(&bob, &get_pods, &mut last_binding));
+    // A full search would now find this binding first.
+    let new_binding = binding(
         "ClusterRole",
         "edit",
         json!([{"kind": "User", "name": "bob"}]),
@@ -392,8 +396,8 @@ fn a_repeated_check_tries_the_previous_binding_first() {
     .to_string();
     policy.update(
         &format!("clusterrolebindings.{GROUP}//a"),
-        Some(earlier.as_bytes()),
+        Some(new_binding.as_bytes()),
     );
-    assert!(policy.allows_again(&bob, &pods, &mut last_binding));
+    assert!(policy.allows_cached(&bob, &get_pods, &mut last_binding));
     assert_eq!(last_binding, Some(ObjectKey::new("", "bob")));
 }

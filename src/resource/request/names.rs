@@ -1,18 +1,21 @@
-//! Checks names, labels, variables and ports, and generates new names and UIDs.
+//! Checks the syntax of object names, labels, environment variable names and port names, and generates new names and
+//! UIDs.
 //!
-//! Each check returns Kubernetes' own error text; the validator only adds the path.
+//! Each check returns Kubernetes' own error text; the caller only adds the path of the field.
 
 use rand::RngCore;
 
-/// Longest DNS-1123 label, bytes (RFC 1123).
+/// The maximum length of a DNS-1123 label, in bytes.
 const LABEL_BYTES_MAX: usize = 63;
-/// Longest DNS-1123 subdomain, bytes (RFC 1123). Kubernetes limits only the total length, not the length of each part.
+/// The maximum length of a DNS-1123 subdomain, in bytes. Kubernetes limits only the total length, not the length of
+/// each part.
 const SUBDOMAIN_BYTES_MAX: usize = 253;
-/// Longest path segment, bytes. Kubernetes has no limit. Kagero needs one, because an object's name appears in its URL
-/// and in the `continue` token of a list. If these did not fit into a request, the object could not be deleted or
-/// listed.
+/// The maximum length of a name that is checked with [`path_segment`], in bytes. Kubernetes has no limit. Kagero needs
+/// one, because an object's name appears in its URL and in the `continue` token of a list. If the URL or the token did
+/// not fit into a request, the object could not be deleted or listed.
 const SEGMENT_BYTES_MAX: usize = 512;
-/// Longest generated name, bytes. As in Kubernetes, a generated name must also be a valid label value.
+/// The maximum length of a generated name, in bytes. As in Kubernetes, a generated name must also be a valid label
+/// value.
 const GENERATED_BYTES_MAX: usize = 63;
 /// Characters for generated names and template hashes, as in Kubernetes. Vowels and digits that look like vowels are
 /// left out, so that no real words are generated.
@@ -44,7 +47,7 @@ const PORT_NAME_ERROR: &str = "must contain only alpha-numeric characters (a-z, 
 
 /// An error text, `None` if the name is valid.
 pub type NameError = Option<String>;
-/// The type of the checks below.
+/// A function that checks a name, such as [`dns_label`].
 pub type Rule = fn(&str) -> NameError;
 
 /// DNS-1123 label: `my-name`.
@@ -89,7 +92,7 @@ pub fn node_name(text: &str) -> NameError {
     dns_subdomain(text)
 }
 
-/// A text that fits between two slashes of a URL. Used for names of Events, which any client may choose.
+/// A text that can stand between two slashes of a URL. Used for kinds with free-form names, such as Events.
 pub fn path_segment(text: &str) -> NameError {
     if text.len() > SEGMENT_BYTES_MAX {
         return Some(too_long(SEGMENT_BYTES_MAX));
@@ -99,10 +102,10 @@ pub fn path_segment(text: &str) -> NameError {
     }
     // Kubernetes accepts control characters. Kagero refuses URLs that contain them, so an object with a control
     // character in its name could not be read or deleted.
-    let found = text
+    let forbidden_char = text
         .chars()
         .find(|c| ['/', '%'].contains(c) || c.is_control());
-    found.map(|c| format!("may not contain {c:?}"))
+    forbidden_char.map(|c| format!("may not contain {c:?}"))
 }
 
 /// A label's or annotation's key: `app`, `example.com/app`.
@@ -125,7 +128,7 @@ pub fn qualified(text: &str) -> NameError {
     if name.len() > LABEL_BYTES_MAX {
         return Some(format!("name part {}", too_long(LABEL_BYTES_MAX)));
     }
-    (!is_label_text(name)).then(|| QUALIFIED_ERROR.to_owned())
+    (!has_label_value_syntax(name)).then(|| QUALIFIED_ERROR.to_owned())
 }
 
 /// A label's value: empty, or `My_value.1`.
@@ -133,7 +136,7 @@ pub fn label_value(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
-    (!text.is_empty() && !is_label_text(text)).then(|| LABEL_VALUE_ERROR.to_owned())
+    (!text.is_empty() && !has_label_value_syntax(text)).then(|| LABEL_VALUE_ERROR.to_owned())
 }
 
 /// An environment variable's name, by Kubernetes' current, relaxed rule.
@@ -170,13 +173,13 @@ fn is_dns_label(text: &str) -> bool {
     has_valid_bytes(text, is_alphanumeric, b"-")
 }
 
-fn is_label_text(text: &str) -> bool {
+fn has_label_value_syntax(text: &str) -> bool {
     has_valid_bytes(text, |b| b.is_ascii_alphanumeric(), b"-_.")
 }
 
-/// Whether `is_alphanumeric` accepts every byte of the text. The bytes in `inner` are also allowed, but not as the
-/// first or last byte.
-fn has_valid_bytes(text: &str, is_alphanumeric: fn(u8) -> bool, inner: &[u8]) -> bool {
+/// Whether `is_alphanumeric` accepts every byte of the text. The `inner_bytes` are also allowed, but not as the first
+/// or last byte.
+fn has_valid_bytes(text: &str, is_alphanumeric: fn(u8) -> bool, inner_bytes: &[u8]) -> bool {
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
@@ -185,14 +188,14 @@ fn has_valid_bytes(text: &str, is_alphanumeric: fn(u8) -> bool, inner: &[u8]) ->
         && is_alphanumeric(*last)
         && bytes
             .iter()
-            .all(|b| is_alphanumeric(*b) || inner.contains(b))
+            .all(|b| is_alphanumeric(*b) || inner_bytes.contains(b))
 }
 
 fn too_long(bytes_max: usize) -> String {
     format!("must be no more than {bytes_max} bytes")
 }
 
-/// Adds five random characters to `base`, which is cut so that the result is still a label.
+/// Adds five random characters to `base`, which is first shortened if the result would be longer than 63 bytes.
 pub fn generate(base: &str, entropy: &mut dyn RngCore) -> String {
     let mut end = base.len().min(GENERATED_BYTES_MAX - SUFFIX_CHARS);
     while !base.is_char_boundary(end) {
@@ -200,7 +203,7 @@ pub fn generate(base: &str, entropy: &mut dyn RngCore) -> String {
     }
     let mut name = base[..end].to_owned();
     for _ in 0..SUFFIX_CHARS {
-        // The remainder has a bias of only 2⁻²⁷, which is too small to matter.
+        // Taking the remainder makes some characters more likely than others, but only by 2⁻²⁷.
         let index = entropy.next_u32() as usize % ALPHABET.len();
         name.push(char::from(ALPHABET[index]));
     }
@@ -209,18 +212,18 @@ pub fn generate(base: &str, entropy: &mut dyn RngCore) -> String {
 
 /// Adds `suffix`, which starts with `-` or `.`, to the subdomain `base`. If necessary, `base` is shortened so that the
 /// result is still a valid subdomain. Kubernetes' Deployment controller shortens names in the same way.
-pub fn extend(base: &str, suffix: &str) -> String {
+pub fn with_suffix(base: &str, suffix: &str) -> String {
     let mut end = base.len().min(SUBDOMAIN_BYTES_MAX - suffix.len());
     while !base.is_char_boundary(end) {
         end -= 1;
     }
-    let kept = &base[..end];
-    let kept = if end < base.len() {
-        kept.trim_end_matches(['-', '.'])
+    let prefix = &base[..end];
+    let prefix = if end < base.len() {
+        prefix.trim_end_matches(['-', '.'])
     } else {
-        kept
+        prefix
     };
-    format!("{kept}{suffix}")
+    format!("{prefix}{suffix}")
 }
 
 /// A new UID: a version 4 UUID from the given random numbers.
@@ -239,48 +242,56 @@ mod tests {
 
     use super::*;
 
-    fn check(rule: Rule, good: &[&str], bad: &[&str]) {
-        for text in good {
+    fn check(rule: Rule, valid: &[&str], invalid: &[&str]) {
+        for text in valid {
             assert_eq!(rule(text), None, "{text:?} should be valid");
         }
-        for text in bad {
+        for text in invalid {
             assert!(rule(text).is_some(), "{text:?} should be invalid");
         }
     }
 
     #[test]
     fn each_rule_accepts_and_rejects_the_right_names() {
-        let long = "a".repeat(64);
-        let too_many = "a.".repeat(127) + "a";
+        let longer_than_label = "a".repeat(64);
+        let too_long_subdomain = "a.".repeat(127) + "a";
         check(
             dns_label,
             &["a", "a-1", "0"],
-            &["", "-a", "a-", "A", "a.b", "ä", &long],
+            &["", "-a", "a-", "A", "a.b", "ä", &longer_than_label],
         );
         check(
             dns_subdomain,
-            &["a", "a.b-c.d", &long, &"a".repeat(253)],
-            &["", ".", "a.", "a..b", "A", "a_b", &too_many],
+            &["a", "a.b-c.d", &longer_than_label, &"a".repeat(253)],
+            &["", ".", "a.", "a..b", "A", "a_b", &too_long_subdomain],
         );
         check(
             node_name,
             &["n1", "pi.lan"],
-            &["", "my_server", "MyPi", "a.", &long],
+            &["", "my_server", "MyPi", "a.", &longer_than_label],
         );
         check(
             path_segment,
-            &["web.17f", "A b", "a:b", "...", &long],
+            &["web.17f", "A b", "a:b", "...", &longer_than_label],
             &[".", "..", "a/b", "a%2f", "a\0", "a\n", &"a".repeat(513)],
         );
         check(
             qualified,
             &["app", "App_1.x", "example.com/app"],
-            &["", "/a", "a/", "a/b/c", "-a", "ex_ample.com/app", &long],
+            &[
+                "",
+                "/a",
+                "a/",
+                "a/b/c",
+                "-a",
+                "ex_ample.com/app",
+                &longer_than_label,
+            ],
         );
         check(
             label_value,
             &["", "a", "1.2_3-x"],
-            &["-", "a-", "a b", &long],
+            &["-", "a-", "a b", &longer_than_label],
         );
         check(
             env_name,
@@ -311,7 +322,7 @@ mod tests {
 
     #[test]
     fn an_extended_name_is_always_a_valid_subdomain() {
-        assert_eq!(extend("web", "-5d9"), "web-5d9");
+        assert_eq!(with_suffix("web", "-5d9"), "web-5d9");
         for text in ["a", "a-", "a.", "a.-"] {
             for length in 1..=SUBDOMAIN_BYTES_MAX {
                 let base = text.repeat(length)[..length].to_owned();
@@ -319,7 +330,7 @@ mod tests {
                     continue;
                 }
                 for suffix in ["-5d9c7b8f4d", ".18a0b1c2d3e4f506"] {
-                    let name = extend(&base, suffix);
+                    let name = with_suffix(&base, suffix);
                     assert_eq!(dns_subdomain(&name), None, "{name}");
                     assert!(name.ends_with(suffix));
                 }

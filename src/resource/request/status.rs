@@ -11,7 +11,7 @@ use crate::resource::kinds::row::Row;
 use crate::resource::limits;
 use crate::resource::validate::Causes;
 
-/// The maximum number of conflicts that an error lists, the same as for validation errors.
+/// The maximum number of conflicts that an error lists, which is also the limit for validation errors.
 const CONFLICTS_MAX: usize = 100;
 
 impl Status {
@@ -68,7 +68,7 @@ impl Status {
     /// 404: there is no such path. The message ends with `Kagero does not serve <what> (yet)`.
     ///
     /// The status has `details`, because some clients read the details of every 404 and fail if there are none. The
-    /// details are the same as Kubernetes' client library generates for an unknown path.
+    /// details equal those that Kubernetes' client library generates for an unknown path.
     pub fn unknown_resource(what: &str) -> Self {
         Self::unknown_path(what, Map::new())
     }
@@ -171,13 +171,13 @@ impl Status {
         if !name.is_empty() {
             details.insert("name".into(), name.into());
         }
-        let mut listed = causes.to_json();
-        for cause in listed.as_array_mut().into_iter().flatten() {
+        let mut causes_json = causes.to_json();
+        for cause in causes_json.as_array_mut().into_iter().flatten() {
             if let Value::String(text) = &mut cause["message"] {
                 *text = limits::shorten_message(std::mem::take(text));
             }
         }
-        details.insert("causes".into(), listed);
+        details.insert("causes".into(), causes_json);
         Self::new(422, "Invalid", message).with_details(details)
     }
 
@@ -204,7 +204,7 @@ impl Status {
         Self::new(504, "Timeout", message)
     }
 
-    /// The complete `meta/v1 Status`.
+    /// The error as a complete `meta/v1 Status` object.
     pub fn to_json(&self) -> Value {
         let mut status = json!({
             "kind": "Status",
@@ -240,9 +240,10 @@ pub fn success(kind: &Row<'_>, name: &str, uid: Option<&str>) -> Bytes {
 
 /// Names an object for a message, e.g. `pods "x"` or `deployments.apps "x"`.
 fn resource_and_name(kind: &Row<'_>, name: &str) -> String {
-    format!("{} {name:?}", kind.prefix())
+    format!("{} {name:?}", kind.qualified_plural())
 }
 
+/// The `details` of a Status that identify an object: its name, its API group and its plural resource name.
 fn details(kind: &Row<'_>, name: &str) -> Map<String, Value> {
     let mut details = Map::new();
     if !name.is_empty() {
@@ -326,21 +327,21 @@ mod tests {
     #[test]
     fn the_status_for_an_invalid_object_lists_its_causes() {
         let mut causes = Causes::default();
-        causes.required("spec.a", "say it");
-        causes.invalid("spec.b", &json!(7), "too odd");
+        causes.required("spec.a", "must be set");
+        causes.invalid("spec.b", &json!(7), "must be even");
         let status = Status::invalid(find("", "v1", "pods").unwrap(), "p", &causes).to_json();
         assert_eq!(
             status["message"],
-            "Pod \"p\" is invalid: [spec.a: Required value: say it, spec.b: Invalid value: 7: too odd]"
+            "Pod \"p\" is invalid: [spec.a: Required value: must be set, spec.b: Invalid value: 7: must be even]"
         );
         assert_eq!(
             status["details"]["causes"][1],
-            json!({"reason": "FieldValueInvalid", "message": "Invalid value: 7: too odd", "field": "spec.b"})
+            json!({"reason": "FieldValueInvalid", "message": "Invalid value: 7: must be even", "field": "spec.b"})
         );
     }
 
     #[test]
-    fn a_success_names_the_deleted_object() {
+    fn a_success_status_names_the_deleted_object() {
         let body = success(find("", "v1", "configmaps").unwrap(), "c", Some("u"));
         let body: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Times in API objects: `meta/v1 Time`, whole seconds in UTC (RFC 3339). Also formats ages for tables.
+//! Formats times for API objects (`meta/v1 Time`: RFC 3339 in UTC, in whole seconds), and ages for kubectl's tables.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -16,10 +16,10 @@ pub fn text(time: Timestamp) -> String {
 
 /// Formats the duration from `time` (RFC 3339) to `now`. Returns `<unknown>` if `time` is not a valid time.
 pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
-    let then: Option<Timestamp> = time.as_str().and_then(|text| text.parse().ok());
-    then.map_or_else(
+    let start: Option<Timestamp> = time.as_str().and_then(|text| text.parse().ok());
+    start.map_or_else(
         || "<unknown>".to_owned(),
-        |then| duration(now.as_second() - then.as_second()),
+        |start| duration(now.as_second() - start.as_second()),
     )
 }
 
@@ -29,13 +29,15 @@ pub fn duration(seconds: i64) -> String {
     const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
     const YEAR: i64 = 365 * DAY;
-    let in_two_units = |unit: i64, name: &str, small_unit: i64, small_name: &str| match seconds
+    let in_two_units = |unit: i64, suffix: &str, small_unit: i64, small_suffix: &str| match seconds
         % unit
         / small_unit
     {
-        0 => format!("{}{name}", seconds / unit),
-        rest => format!("{}{name}{rest}{small_name}", seconds / unit),
+        0 => format!("{}{suffix}", seconds / unit),
+        rest => format!("{}{suffix}{rest}{small_suffix}", seconds / unit),
     };
+    // The thresholds are 2 and 10 minutes, 3, 8 and 48 hours, 8 days, and 2 and 8 years.
+    // Up to one negative second is tolerated, because clocks differ.
     match seconds {
         ..-1 => "<invalid>".to_owned(),
         -1..0 => "0s".to_owned(),

@@ -1,6 +1,6 @@
-//! [`Writer`]: builds the write requests of controllers, scheduler and dispatcher.
+//! [`Writer`] builds the write requests of Kagero's own components: the controllers, the scheduler and the dispatcher.
 //!
-//! Patches are plain JSON, because a patch contains only the changed fields.
+//! Patches are JSON values and not typed objects, because a patch contains only the changed fields.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
@@ -17,27 +17,29 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Creates an object in its namespace ("" if cluster-scoped).
+    /// Builds a request that creates an object. `namespace` is "" for a cluster-scoped object.
     pub fn create(self, resource: ResourceName, namespace: &str, mut object: Value) -> Request {
-        carrier::unpack(&mut object);
+        // The object may come from the cache, which holds placeholders instead of `podCertificate` volume sources.
+        carrier::restore_sources(&mut object);
         self.request(resource, namespace, None, Verb::Create(object))
     }
 
-    /// Merge patch of an object. Include `metadata.resourceVersion` if the patch must not overwrite a newer version.
+    /// Builds a merge patch of an object. Include `metadata.resourceVersion` if the patch must not overwrite a newer
+    /// version.
     pub fn patch<T: Cached>(self, key: &ObjectKey, patch: Value) -> Request {
         let verb = Verb::Patch(PatchType::Merge, patch);
         let (resource, name) = resource_and_name::<T>(key);
         self.request(resource, &key.namespace, Some(name), verb)
     }
 
-    /// Merge patch of an object's status.
+    /// Builds a merge patch of an object's status.
     pub fn patch_status<T: Cached>(self, key: &ObjectKey, status: Value) -> Request {
         let patch = json!({ "status": status });
         self.patch::<T>(key, patch).on("status")
     }
 
-    /// Strategic merge patch of an object's status. Use it to change some elements of a list, such as `conditions`,
-    /// without replacing the elements that other components own.
+    /// Builds a strategic merge patch of an object's status. Use it to change some elements of a list, such as
+    /// `conditions`, without replacing the elements that other components own.
     pub fn merge_status<T: Cached>(self, key: &ObjectKey, status: Value) -> Request {
         let verb = Verb::Patch(PatchType::StrategicMerge, json!({ "status": status }));
         let resource = ResourceName::of::<T>();
@@ -45,7 +47,7 @@ impl Writer {
         request.on("status")
     }
 
-    /// Deletes an object, but only if the stored object still has the UID in `meta`.
+    /// Builds a request that deletes an object, but only if the stored object still has the UID in `meta`.
     pub fn delete<T: Cached>(self, key: &ObjectKey, meta: &ObjectMeta) -> Request {
         self.delete_with_options::<T>(key, meta, Deletion::default())
     }
@@ -94,7 +96,8 @@ impl Writer {
     }
 }
 
-/// The resource and the name of an object in a cache.
+/// The resource and the name of a cached object. All custom objects share one type, so their resource is read from
+/// `key`.
 fn resource_and_name<T: Cached>(key: &ObjectKey) -> (ResourceName, &str) {
     if T::PREFIX == CustomObject::PREFIX {
         return CustomObject::resource_and_name(key);

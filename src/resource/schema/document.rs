@@ -1,8 +1,9 @@
 //! Reads JSON and YAML documents within the limits of `limits.rs`, and reports duplicate keys.
 //!
-//! If a key appears twice, the last value is used, as in Kubernetes. The caller decides whether that is an error, a
-//! warning or ignored (`fieldValidation`). Reading stops as soon as a document exceeds a limit, so a document that is
-//! too large takes no more time or memory than the largest valid document.
+//! If a key appears twice, the last value is used, as in Kubernetes. The caller decides from the request's
+//! `fieldValidation` whether a duplicate key is an error, causes a warning, or is ignored. Reading stops as soon as a
+//! document exceeds a limit, so a document that is too large takes no more time or memory than the largest valid
+//! document.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,11 +13,11 @@ use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
 use crate::resource::limits::{
-    self, Bound, DEPTH_MAX, Exceeded, KEY_BYTES_MAX, Meter, VALUES_MAX, YAML_ANCHORS_MAX,
-    YAML_REPLAYED_MIN, YAML_REPLAYED_PER_BYTE,
+    self, DEPTH_MAX, Exceeded, KEY_BYTES_MAX, Limit, SizeCounter, VALUES_MAX,
+    YAML_ALIAS_EVENTS_MIN, YAML_ALIAS_EVENTS_PER_BYTE, YAML_ANCHORS_MAX,
 };
 
-/// Maximum number of duplicate keys that are reported for one document; more would not help the client.
+/// Maximum number of duplicate keys that are reported for one document. A longer list would not help the client.
 const DUPLICATES_REPORTED_MAX: usize = 20;
 
 /// A document that was read.
@@ -41,12 +42,12 @@ pub enum DocumentError {
 
 /// Reads one JSON document.
 pub fn from_json(bytes: &[u8]) -> Result<Document, DocumentError> {
-    from_json_part(bytes, &Meter::default())
+    from_json_part(bytes, &SizeCounter::default())
 }
 
-/// Reads JSON that is part of a larger document; `meter` counts the whole document.
-pub fn from_json_part(bytes: &[u8], meter: &Meter) -> Result<Document, DocumentError> {
-    let state = ReadState::new(meter);
+/// Reads JSON that is part of a larger document; `counter` counts the whole document.
+pub fn from_json_part(bytes: &[u8], counter: &SizeCounter) -> Result<Document, DocumentError> {
+    let state = ReadState::new(counter);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = state.read(&mut deserializer);
     state.finish(value.and_then(|value| deserializer.end().map(|()| value)))
@@ -54,11 +55,12 @@ pub fn from_json_part(bytes: &[u8], meter: &Meter) -> Result<Document, DocumentE
 
 /// Reads one YAML document.
 pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
-    // The parser's limits are a little higher than Kagero's limits, because only Kagero's errors name the field. The
-    // exceptions are limits that only the parser can check, such as the number of anchors.
-    // The expansion of aliases is limited too, so that a small text cannot expand into a large object.
+    // The parser's limits are higher than Kagero's limits, so that Kagero's limits are reached first: only Kagero's
+    // errors name the field. A few limits, such as the number of anchors, can be checked only by the parser. The parser
+    // expands an alias by replaying the events of its anchor. The number of replayed events is limited too, so that a
+    // small text cannot expand into a large object.
     let replayed_events_max =
-        (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
+        (YAML_ALIAS_EVENTS_PER_BYTE * bytes.len()).clamp(YAML_ALIAS_EVENTS_MIN, 6 * VALUES_MAX);
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
             max_depth: DEPTH_MAX + 2,
@@ -79,36 +81,42 @@ pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
         strict_booleans: true,
         with_snippet: false,
     };
-    let meter = Meter::default();
-    let state = ReadState::new(&meter);
+    let counter = SizeCounter::default();
+    let state = ReadState::new(&counter);
     let value = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |yaml| {
         state.read(yaml)
     });
     state.finish(value)
 }
 
-/// Checks the limits for a value that this module did not parse, such as the result of a patch. Deep nesting cannot
-/// overflow the stack.
+/// Checks the limits for a value that this module did not parse, such as the result of a patch. The check stops at the
+/// maximum depth, so deep nesting cannot overflow the stack.
 pub fn check(value: &Value) -> Result<(), Exceeded> {
-    check_at(value, 0, &Path::Root, &Meter::default())
+    check_at(value, 0, &Path::Root, &SizeCounter::default())
 }
 
-fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Result<(), Exceeded> {
-    let exceeded = |bound| path.exceeded_error(bound);
-    meter.count_value(depth).map_err(exceeded)?;
+fn check_at(
+    value: &Value,
+    depth: usize,
+    path: &Path<'_>,
+    counter: &SizeCounter,
+) -> Result<(), Exceeded> {
+    let exceeded = |limit| path.exceeded_error(limit);
+    counter.count_value(depth).map_err(exceeded)?;
     match value {
-        Value::String(text) => meter.count_text(text).map_err(exceeded),
+        Value::String(text) => counter.count_text(text).map_err(exceeded),
         Value::Array(items) => {
             let mut items = items.iter().enumerate();
-            items
-                .try_for_each(|(at, item)| check_at(item, depth + 1, &Path::Index(path, at), meter))
+            items.try_for_each(|(index, item)| {
+                check_at(item, depth + 1, &Path::Index(path, index), counter)
+            })
         }
         Value::Object(members) => members.iter().try_for_each(|(key, member)| {
             let path = Path::Field(path, key);
-            meter
+            counter
                 .count_key(key)
-                .map_err(|bound| path.exceeded_error(bound))?;
-            check_at(member, depth + 1, &path, meter)
+                .map_err(|limit| path.exceeded_error(limit))?;
+            check_at(member, depth + 1, &path, counter)
         }),
         _ => Ok(()),
     }
@@ -117,22 +125,22 @@ fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Resu
 /// State while a document is read.
 struct ReadState<'a> {
     duplicates: RefCell<Vec<String>>,
-    meter: &'a Meter,
-    /// The limit that was exceeded. It is stored here because the parser's error type can contain only text.
+    counter: &'a SizeCounter,
+    /// The limit that was exceeded. This field is needed because the parser's error type can contain only text.
     exceeded: RefCell<Option<Exceeded>>,
 }
 
 impl<'a> ReadState<'a> {
-    fn new(meter: &'a Meter) -> Self {
+    fn new(counter: &'a SizeCounter) -> Self {
         Self {
             duplicates: RefCell::default(),
-            meter,
+            counter,
             exceeded: RefCell::default(),
         }
     }
 
     fn read<'de, D: Deserializer<'de>>(&self, deserializer: D) -> Result<Value, D::Error> {
-        let seed = Seed {
+        let seed = ValueSeed {
             path: &Path::Root,
             depth: 0,
             state: self,
@@ -153,7 +161,7 @@ impl<'a> ReadState<'a> {
     }
 }
 
-/// The path of a value in the document. Converted to text only when it must be reported.
+/// The path of a value in the document. A path is converted to text only when it must be reported.
 enum Path<'a> {
     Root,
     Field(&'a Path<'a>, &'a str),
@@ -172,32 +180,33 @@ impl fmt::Display for Path<'_> {
 }
 
 impl Path<'_> {
-    fn exceeded_error(&self, bound: Bound) -> Exceeded {
+    fn exceeded_error(&self, limit: Limit) -> Exceeded {
         Exceeded {
-            field: self.for_error(),
-            bound,
+            field: self.to_truncated_string(),
+            limit,
         }
     }
 
-    /// The path for an error message.
-    fn for_error(&self) -> String {
+    /// The path as text, short enough for an error message.
+    fn to_truncated_string(&self) -> String {
         limits::truncated(&self.to_string())
     }
 }
 
-/// Reads the value at `path`, which is inside `depth` lists and objects.
+/// Deserializes the value at `path`. `depth` is the number of lists and objects around that value.
 #[derive(Clone, Copy)]
-struct Seed<'a> {
+struct ValueSeed<'a> {
     path: &'a Path<'a>,
     depth: usize,
     state: &'a ReadState<'a>,
 }
 
-impl Seed<'_> {
-    /// Stops the reading if a limit is exceeded.
-    fn enforce_limit<E: Error>(&self, count_result: Result<(), Bound>) -> Result<(), E> {
-        count_result.map_err(|bound| {
-            let exceeded = self.path.exceeded_error(bound);
+impl ValueSeed<'_> {
+    /// Takes the result of a `SizeCounter::count_*` call. If a limit is exceeded, records the limit and returns an
+    /// error that stops the parser.
+    fn enforce_limit<E: Error>(&self, count_result: Result<(), Limit>) -> Result<(), E> {
+        count_result.map_err(|limit| {
+            let exceeded = self.path.exceeded_error(limit);
             let error = E::custom(&exceeded);
             *self.state.exceeded.borrow_mut() = Some(exceeded);
             error
@@ -205,16 +214,16 @@ impl Seed<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_> {
+impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.enforce_limit(self.state.meter.count_value(self.depth))?;
+        self.enforce_limit(self.state.counter.count_value(self.depth))?;
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Seed<'_> {
+impl<'de> Visitor<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -250,12 +259,12 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
-        self.enforce_limit(self.state.meter.count_text(value))?;
+        self.enforce_limit(self.state.counter.count_text(value))?;
         Ok(value.into())
     }
 
     fn visit_string<E: Error>(self, value: String) -> Result<Value, E> {
-        self.enforce_limit(self.state.meter.count_text(&value))?;
+        self.enforce_limit(self.state.counter.count_text(&value))?;
         Ok(value.into())
     }
 
@@ -274,7 +283,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
         let mut values = Vec::new();
         loop {
-            let seed = Seed {
+            let seed = ValueSeed {
                 path: &Path::Index(self.path, values.len()),
                 depth: self.depth + 1,
                 state: self.state,
@@ -289,16 +298,16 @@ impl<'de> Visitor<'de> for Seed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
-            let seed = Seed {
+            let seed = ValueSeed {
                 path: &Path::Field(self.path, &key),
                 depth: self.depth + 1,
                 state: self.state,
             };
-            seed.enforce_limit(self.state.meter.count_key(&key))?;
+            seed.enforce_limit(self.state.counter.count_key(&key))?;
             let value = entries.next_value_seed(seed)?;
             let mut duplicates = self.state.duplicates.borrow_mut();
             if object.contains_key(&key) && duplicates.len() < DUPLICATES_REPORTED_MAX {
-                duplicates.push(seed.path.for_error());
+                duplicates.push(seed.path.to_truncated_string());
             }
             object.insert(key, value);
         }

@@ -9,7 +9,8 @@ use std::io;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Estimated memory of the smallest map in a JSON tree, in bytes. Even the smallest map has capacity for eleven fields.
+/// Estimated fixed memory of each map in a JSON tree, in bytes. Even the smallest map allocates space for eleven
+/// fields.
 const MAP_BYTES: usize = 640;
 
 /// Returns `value[key]`. If that member is missing or null, first sets it to an empty object.
@@ -24,14 +25,14 @@ pub(crate) fn ensure_object<'a>(value: &'a mut Value, key: &str) -> &'a mut Valu
     member
 }
 
-/// Sets a member if it is missing, null or "".
+/// Sets `value[key]` to `default` if that member is missing, null or "".
 pub(crate) fn set_default(value: &mut Value, key: &str, default: impl Into<Value>) {
     if value[key].is_null() || value[key] == "" {
         value[key] = default.into();
     }
 }
 
-/// Removes a member.
+/// Removes the member `key`. Does nothing if `value` is not an object.
 pub(crate) fn remove(value: &mut Value, key: &str) {
     if let Some(members) = value.as_object_mut() {
         members.remove(key);
@@ -48,27 +49,27 @@ pub(crate) fn copy_field(value: &mut Value, from: &Value, key: &str) {
 }
 
 /// Iterates mutably over the items of the list at `key`; empty if the list is missing.
-pub(crate) fn items<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
+pub(crate) fn items_mut<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
     match value.get_mut(key).and_then(Value::as_array_mut) {
         Some(items) => items.iter_mut(),
         None => [].iter_mut(),
     }
 }
 
-/// Whether a list exists and is not empty.
+/// Whether the value is a list with at least one item.
 pub(crate) fn is_non_empty_list(list: &Value) -> bool {
     list.as_array().is_some_and(|list| !list.is_empty())
 }
 
-/// The text, if it exists and is not empty.
+/// The value as a string. Returns `None` if the value is "" or is not a string.
 pub(crate) fn non_empty_str(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 
 /// Hashes the JSON form of a value, without building a string.
 pub(crate) fn hash(value: &impl Serialize, hasher: &mut DefaultHasher) {
-    let written = serde_json::to_writer(HashWriter(hasher), value);
-    written.expect("the value can be serialised as JSON, and writing to a hasher cannot fail");
+    let result = serde_json::to_writer(HashWriter(hasher), value);
+    result.expect("the value can be serialised as JSON, and writing to a hasher cannot fail");
 }
 
 /// Passes everything written to the hasher.
@@ -103,14 +104,16 @@ pub fn memory_bytes(value: &Value) -> usize {
 /// A lower bound for the size of the value as JSON, in bytes. It is cheap to compute, so a caller can reject an
 /// oversized value early.
 pub(crate) fn min_encoded_bytes(value: &Value) -> usize {
-    // Count one separator for each item. Escape sequences in strings are not counted.
+    // The extra bytes are punctuation: 1 for the separator after an item, 2 for the quotes of a string, and 4 for a
+    // key's quotes, colon and separator. Escape sequences in strings are not counted.
     let items_bytes = |items: &[Value]| items.iter().map(|item| min_encoded_bytes(item) + 1).sum();
     match value {
         Value::String(text) => text.len() + 2,
         Value::Array(items) => items_bytes(items),
         Value::Object(map) => {
-            let entry = |(key, value): (&String, &Value)| key.len() + 4 + min_encoded_bytes(value);
-            map.iter().map(entry).sum()
+            let entry_bytes =
+                |(key, value): (&String, &Value)| key.len() + 4 + min_encoded_bytes(value);
+            map.iter().map(entry_bytes).sum()
         }
         _ => 1,
     }
@@ -120,6 +123,6 @@ pub(crate) fn min_encoded_bytes(value: &Value) -> usize {
 pub(crate) fn without_zero_fraction(value: &Value) -> Value {
     let is_whole =
         |number: &f64| value.is_f64() && number.fract() == 0.0 && number.abs() < i64::MAX as f64;
-    let whole = value.as_f64().filter(is_whole);
-    whole.map_or_else(|| value.clone(), |number| (number as i64).into())
+    let whole_number = value.as_f64().filter(is_whole);
+    whole_number.map_or_else(|| value.clone(), |number| (number as i64).into())
 }

@@ -1,5 +1,6 @@
-//! Converts the values of an object to the form that they have after Kubernetes' typed decoding: no nulls in lists and
-//! maps, quantities as canonical strings, times in UTC, and base64 on one line.
+//! Converts the values of an object to their normal form, which is the form that they have after Kubernetes has decoded
+//! them into Go structs: no nulls in lists and maps, quantities as canonical strings, times in UTC, and base64 on one
+//! line.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -25,7 +26,8 @@ pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Probl
     problems
 }
 
-/// Converts values to their normal form. `prune` later removes the values that mean the same as an absent field.
+/// Converts `value` and the values inside it to their normal form. `prune` later removes the values that mean the same
+/// as an absent field.
 fn normalize(value: &mut Value, shape: Shape) {
     match (shape, value) {
         (Shape::One(leaf), value) => normalize_leaf(value, leaf),
@@ -45,7 +47,7 @@ fn normalize(value: &mut Value, shape: Shape) {
     }
 }
 
-/// Converts the known fields of an object to their normal form.
+/// Converts the fields of an object to their normal form. Fields that `ty` does not have stay unchanged.
 pub(in crate::resource) fn normalize_fields(object: &mut Value, ty: &Type) {
     for (name, value) in object.as_object_mut().into_iter().flatten() {
         if let Some(field) = ty.field(name) {

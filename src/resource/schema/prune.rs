@@ -1,4 +1,4 @@
-//! Removes what Kubernetes' typed decoding and encoding would remove from an object.
+//! Removes unknown and empty fields from an object, in the same way as Kubernetes.
 //!
 //! Kubernetes decodes every object into Go structs and encodes it again. This drops unknown fields and nulls. It also
 //! drops zero values in optional fields that are not pointers. Clients rely on this behaviour when they compare the
@@ -11,19 +11,20 @@ use super::{Field, Leaf, Presence, Shape, Type};
 
 /// Removes unknown fields, nulls and redundant zeros. Values of a wrong type are left as they are.
 ///
-/// An empty object with known fields (`resources: {}`) stays, as in Go.
+/// An empty object that is a struct in Go, such as `resources: {}`, is not removed, because Go keeps it too.
 pub fn prune(object: &mut Value, ty: &Type) {
     let Value::Object(map) = object else { return };
     map.retain(|name, value| match ty.field(name) {
         Some(field) => {
-            prune_shape(value, field.shape);
-            is_meaningful(field, value)
+            prune_nested(value, field.shape);
+            differs_from_absent(field, value)
         }
         None => false,
     });
 }
 
-fn prune_shape(value: &mut Value, shape: Shape) {
+/// Prunes `value` if it is an object, or prunes the objects in it if it is a list or a map.
+fn prune_nested(value: &mut Value, shape: Shape) {
     if shape.object().is_none() {
         return;
     }
@@ -31,15 +32,15 @@ fn prune_shape(value: &mut Value, shape: Shape) {
         (Shape::One(Leaf::Object(id)), value) => prune(value, id.get()),
         (_, Value::Array(items)) => items
             .iter_mut()
-            .for_each(|item| prune_shape(item, shape.element())),
+            .for_each(|item| prune_nested(item, shape.element())),
         (_, Value::Object(map)) => map
             .values_mut()
-            .for_each(|item| prune_shape(item, shape.element())),
+            .for_each(|item| prune_nested(item, shape.element())),
         _ => {}
     }
 }
 
-fn is_meaningful(field: &Field, value: &Value) -> bool {
+fn differs_from_absent(field: &Field, value: &Value) -> bool {
     if value.is_null() {
         return false;
     }
@@ -58,8 +59,8 @@ fn is_meaningful(field: &Field, value: &Value) -> bool {
     }
 }
 
-/// The zero value of a type, as Go encodes it. Required fields are 0, false or "". Object fields are present with their
-/// own zero value. Pointer fields are absent.
+/// The zero value of a type, as Go encodes it. Required fields are 0, false or "". A field that holds an object has
+/// the zero value of that object's type. Pointer fields are absent.
 pub fn zero_value(ty: &Type) -> Value {
     let fields = ty.fields().iter().filter_map(|field| {
         let value = match (field.presence, field.shape) {
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_status_has_its_required_zeros_and_objects() {
+    fn the_zero_value_has_only_required_fields_and_nested_objects() {
         let status = |api_version, kind| {
             let status = schema::root(api_version, kind).unwrap().field("status");
             zero_value(status.unwrap().shape.object().unwrap())

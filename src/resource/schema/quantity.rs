@@ -22,11 +22,12 @@ pub enum QuantityError {
     Range,
 }
 
-const NANOS: i128 = 1_000_000_000;
-const WHOLE_MAX: i128 = i64::MAX as i128;
-/// The maximum number of digits in a number, without leading zeros. More digits before the decimal point are out of
-/// range. More digits after the decimal point are rounded.
-const DIGITS_MAX: usize = 32;
+const NANOS_PER_UNIT: i128 = 1_000_000_000;
+const UNITS_MAX: i128 = i64::MAX as i128;
+/// The maximum number of digits before the decimal point, without leading zeros. A longer number is out of range.
+const WHOLE_DIGITS_MAX: usize = 32;
+/// The number of digits after the decimal point that are used. Further digits only round the quantity up.
+const FRACTION_DIGITS_MAX: usize = 24;
 
 impl Quantity {
     /// Parses a quantity.
@@ -46,25 +47,26 @@ impl Quantity {
         }
         let (numerator, denominator) = parse_suffix(suffix)?;
         let whole = whole.trim_start_matches('0');
-        let kept_digits = &fraction[..fraction.len().min(DIGITS_MAX - 8)];
+        let kept_digits = &fraction[..fraction.len().min(FRACTION_DIGITS_MAX)];
         let has_lost_digits = fraction[kept_digits.len()..]
             .bytes()
             .any(|digit| digit != b'0');
-        if whole.len() > DIGITS_MAX {
+        if whole.len() > WHOLE_DIGITS_MAX {
             return Err(QuantityError::Range);
         }
-        let whole = parse_digits(whole)?.checked_mul(NANOS);
-        let whole = whole
+        let whole_nanos = parse_digits(whole)?.checked_mul(NANOS_PER_UNIT);
+        let whole_nanos = whole_nanos
             .and_then(|nanos| nanos.checked_mul(numerator))
             .ok_or(QuantityError::Range)?;
         // The fraction is below 1, so its scaled value is below `numerator` whole units. `mul_div_ceil` avoids an
         // overflow in the intermediate product.
-        let unit = 10_i128.pow(kept_digits.len() as u32);
+        let fraction_divisor = 10_i128.pow(kept_digits.len() as u32);
         let fraction = parse_digits(kept_digits)?;
-        let fraction_nanos =
-            mul_div_ceil(fraction, NANOS * numerator, unit).ok_or(QuantityError::Range)?;
-        let nanos = div_ceil(whole + fraction_nanos, denominator) + i128::from(has_lost_digits);
-        if nanos > WHOLE_MAX * NANOS {
+        let fraction_nanos = mul_div_ceil(fraction, NANOS_PER_UNIT * numerator, fraction_divisor)
+            .ok_or(QuantityError::Range)?;
+        let nanos =
+            div_ceil(whole_nanos + fraction_nanos, denominator) + i128::from(has_lost_digits);
+        if nanos > UNITS_MAX * NANOS_PER_UNIT {
             return Err(QuantityError::Range);
         }
         Ok(Self {
@@ -74,12 +76,12 @@ impl Quantity {
 
     /// The value in thousandths, rounded up: `100m` is 100. Negative values give 0; the maximum is `u64::MAX`.
     pub fn millis(self) -> u64 {
-        self.in_units_of(NANOS / 1_000)
+        self.in_units_of(NANOS_PER_UNIT / 1_000)
     }
 
     /// The value in whole units, rounded up: `1Ki` is 1024. Negative values give 0.
     pub fn value(self) -> u64 {
-        self.in_units_of(NANOS)
+        self.in_units_of(NANOS_PER_UNIT)
     }
 
     /// The value divided by `divisor`, rounded up, as `resourceFieldRef` needs it. A divisor that is not positive
@@ -96,19 +98,19 @@ impl Quantity {
     }
 
     /// A quantity of this many whole units.
-    pub fn whole(units: u64) -> Self {
-        Self::from_nanos(i128::from(units).saturating_mul(NANOS))
+    pub fn from_units(units: u64) -> Self {
+        Self::from_nanos(i128::from(units).saturating_mul(NANOS_PER_UNIT))
     }
 
     /// A quantity of this many thousandths.
     pub fn from_millis(millis: u64) -> Self {
-        Self::from_nanos(i128::from(millis).saturating_mul(NANOS / 1_000))
+        Self::from_nanos(i128::from(millis).saturating_mul(NANOS_PER_UNIT / 1_000))
     }
 
     /// A quantity of this many billionths, clamped to the valid range.
     pub fn from_nanos(nanos: i128) -> Self {
         Self {
-            nanos: nanos.clamp(-WHOLE_MAX * NANOS, WHOLE_MAX * NANOS),
+            nanos: nanos.clamp(-UNITS_MAX * NANOS_PER_UNIT, UNITS_MAX * NANOS_PER_UNIT),
         }
     }
 
@@ -130,25 +132,26 @@ impl Quantity {
     }
 
     /// Formats the quantity with a decimal suffix, as Kubernetes does: `1500m`, `2`, `3k`.
-    pub fn decimal(self) -> String {
+    pub fn format_decimal(self) -> String {
         const SUFFIXES: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
         if self.nanos == 0 {
             return "0".to_owned();
         }
-        let (mut number, mut at) = (self.nanos, 0);
-        while number % 1_000 == 0 && at + 1 < SUFFIXES.len() {
-            (number, at) = (number / 1_000, at + 1);
+        let (mut number, mut suffix_index) = (self.nanos, 0);
+        while number % 1_000 == 0 && suffix_index + 1 < SUFFIXES.len() {
+            (number, suffix_index) = (number / 1_000, suffix_index + 1);
         }
-        format!("{number}{}", SUFFIXES[at])
+        format!("{number}{}", SUFFIXES[suffix_index])
     }
 
-    /// Formats bytes as Kubernetes does: `128Mi`. The decimal form is used if it is shorter: `100M`.
-    pub fn bytes(self) -> String {
-        let decimal = self.decimal();
+    /// Formats a number of bytes with a binary suffix, as Kubernetes does: `128Mi`. A decimal suffix is used instead if
+    /// the result is shorter: `100M`.
+    pub fn format_bytes(self) -> String {
+        let decimal = self.format_decimal();
         if !self.is_whole() || self.nanos == 0 {
             return decimal;
         }
-        let binary = binary(self.nanos / NANOS);
+        let binary = format_binary(self.nanos / NANOS_PER_UNIT);
         if decimal.len() < binary.len() {
             return decimal;
         }
@@ -156,7 +159,7 @@ impl Quantity {
     }
 
     /// The canonical form in which Kubernetes returns a quantity: `1000m` becomes `1`, `1024Mi` becomes `1Gi`.
-    /// Returns `None` if the text is invalid, or if it has an exponent (`1e3`) and so should stay unchanged.
+    /// Returns `None` if the text is invalid or has an exponent (`1e3`). The caller then keeps the text unchanged.
     pub fn canonical(text: &str) -> Option<String> {
         let quantity = Self::parse(text).ok()?;
         let has_digit = |part: &str| part.bytes().any(|byte| byte.is_ascii_digit());
@@ -166,16 +169,16 @@ impl Quantity {
         {
             return None;
         }
-        let is_small = quantity.nanos.abs() < 1_024 * NANOS;
+        let is_small = quantity.nanos.abs() < 1_024 * NANOS_PER_UNIT;
         if !text.ends_with('i') || is_small || !quantity.is_whole() {
-            return Some(quantity.decimal());
+            return Some(quantity.format_decimal());
         }
-        Some(binary(quantity.nanos / NANOS))
+        Some(format_binary(quantity.nanos / NANOS_PER_UNIT))
     }
 
-    /// Whether it is a whole number: `300m` is not a valid number of bytes.
+    /// Whether it is a whole number. For example, a number of bytes must be whole, so `300m` is not valid for memory.
     pub fn is_whole(self) -> bool {
-        self.nanos % NANOS == 0
+        self.nanos % NANOS_PER_UNIT == 0
     }
 
     /// Whether it is negative.
@@ -185,13 +188,13 @@ impl Quantity {
 }
 
 /// Formats a whole number with the largest binary suffix that needs no fraction.
-fn binary(mut number: i128) -> String {
+fn format_binary(mut number: i128) -> String {
     const SUFFIXES: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-    let mut at = 0;
-    while number % 1_024 == 0 && at + 1 < SUFFIXES.len() {
-        (number, at) = (number / 1_024, at + 1);
+    let mut suffix_index = 0;
+    while number % 1_024 == 0 && suffix_index + 1 < SUFFIXES.len() {
+        (number, suffix_index) = (number / 1_024, suffix_index + 1);
     }
-    format!("{number}{}", SUFFIXES[at])
+    format!("{number}{}", SUFFIXES[suffix_index])
 }
 
 /// The factor that a suffix stands for, as numerator and denominator. For example, `m` gives `(1, 1000)`.
@@ -199,7 +202,7 @@ fn parse_suffix(suffix: &str) -> Result<(i128, i128), QuantityError> {
     let power = |base: i128, exponent: u32| base.pow(exponent);
     Ok(match suffix {
         "" => (1, 1),
-        "n" => (1, NANOS),
+        "n" => (1, NANOS_PER_UNIT),
         "u" => (1, power(10, 6)),
         "m" => (1, power(10, 3)),
         "k" => (power(10, 3), 1),
@@ -219,17 +222,17 @@ fn parse_suffix(suffix: &str) -> Result<(i128, i128), QuantityError> {
 }
 
 fn parse_exponent(suffix: &str) -> Result<(i128, i128), QuantityError> {
-    /// With a larger exponent, positive or negative, a quantity is out of range or rounds to a billionth.
+    /// The largest accepted exponent, positive or negative. 10¹⁹ is already larger than the largest quantity.
     const EXPONENT_MAX: u32 = 18;
     let text = suffix
         .strip_prefix(['e', 'E'])
         .ok_or(QuantityError::Syntax)?;
     let exponent: i32 = text.parse().map_err(|_| QuantityError::Syntax)?;
-    let power = exponent.unsigned_abs();
-    if power > EXPONENT_MAX {
+    let magnitude = exponent.unsigned_abs();
+    if magnitude > EXPONENT_MAX {
         return Err(QuantityError::Range);
     }
-    let power = 10_i128.pow(power);
+    let power = 10_i128.pow(magnitude);
     Ok(if exponent < 0 { (1, power) } else { (power, 1) })
 }
 
@@ -263,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_canonical_form_is_the_same_as_in_kubernetes() {
-        for (text, shown) in [
+        for (text, expected) in [
             ("1000m", "1"),
             ("0.5", "500m"),
             ("1500m", "1500m"),
@@ -275,13 +278,18 @@ mod tests {
             ("1E", "1E"),
             ("0", "0"),
         ] {
-            assert_eq!(Quantity::canonical(text).as_deref(), Some(shown), "{text}");
+            assert_eq!(
+                Quantity::canonical(text).as_deref(),
+                Some(expected),
+                "{text}"
+            );
         }
         assert_eq!(Quantity::canonical("1e3"), None);
     }
 
     #[test]
     fn parses_what_kubernetes_parses() {
+        // Each case is (text, thousandths, whole units).
         let cases = [
             ("0", 0, 0),
             ("100m", 100, 1),
@@ -331,15 +339,15 @@ mod tests {
 
     #[test]
     fn division_rounds_up() {
-        let divided = |quantity: &str, divisor: &str| {
+        let quotient = |quantity: &str, divisor: &str| {
             let parse = |text| Quantity::parse(text).expect("the quantity is valid");
             parse(quantity).divided_by(parse(divisor))
         };
-        assert_eq!(divided("250m", "1"), 1);
-        assert_eq!(divided("250m", "1m"), 250);
-        assert_eq!(divided("65Mi", "1Mi"), 65);
-        assert_eq!(divided("3", "0"), 3);
-        assert_eq!(divided("-3", "1"), 0);
+        assert_eq!(quotient("250m", "1"), 1);
+        assert_eq!(quotient("250m", "1m"), 250);
+        assert_eq!(quotient("65Mi", "1Mi"), 65);
+        assert_eq!(quotient("3", "0"), 3);
+        assert_eq!(quotient("-3", "1"), 0);
     }
 
     #[test]
@@ -357,8 +365,8 @@ mod tests {
             ("-2Ki", "-2048", "-2Ki"),
         ] {
             let quantity = Quantity::parse(text).unwrap();
-            let written = (quantity.decimal(), quantity.bytes());
-            assert_eq!((written.0.as_str(), written.1.as_str()), (decimal, bytes));
+            let formatted = (quantity.format_decimal(), quantity.format_bytes());
+            assert_eq!(formatted, (decimal.to_owned(), bytes.to_owned()));
             assert_eq!(Quantity::parse(decimal), Ok(quantity));
         }
     }
@@ -366,11 +374,11 @@ mod tests {
     #[test]
     fn sums_stay_in_range() {
         let parse = |text| Quantity::parse(text).unwrap();
-        assert_eq!(parse("500m").plus(parse("1")).decimal(), "1500m");
+        assert_eq!(parse("500m").plus(parse("1")).format_decimal(), "1500m");
         assert_eq!(parse("1").saturating_sub(parse("2")), Quantity::default());
         let largest = parse("9223372036854775807");
         assert_eq!(largest.plus(largest), largest);
-        assert_eq!(Quantity::whole(u64::MAX), largest);
+        assert_eq!(Quantity::from_units(u64::MAX), largest);
         assert_eq!(Quantity::from_millis(1_500), parse("1.5"));
     }
 

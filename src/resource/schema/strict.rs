@@ -1,8 +1,8 @@
 //! Strict validation: finds unknown fields, and values of the wrong JSON type.
 //!
-//! The messages are the same as in Kubernetes' decoder, because kubectl's users know them. Rules for values, such as
-//! ranges or the syntax of names, are checked for each kind in `validate`. Only quantities, times and base64 are
-//! checked here, because Kubernetes checks these three while decoding.
+//! The messages are the same as in Kubernetes' decoder, because kubectl's users are used to those messages. Rules for
+//! values, such as ranges or the syntax of names, are checked for each kind in `validate`. Only quantities, times and
+//! base64 are checked here, because Kubernetes checks these three while decoding.
 
 use std::fmt::Write as _;
 
@@ -38,21 +38,21 @@ pub enum ProblemKind {
     WrongType,
 }
 
-/// The problems in an object of this type: the first [`MAX_PROBLEMS`], in the order of its fields.
+/// Returns the first [`MAX_PROBLEMS`] problems in an object of type `ty`, in the order of the object's fields.
 ///
 /// As in Kubernetes, `null` is valid for every field, and means that the field is absent.
 pub fn check(object: &Value, ty: &Type) -> Vec<Problem> {
-    let mut walk = Walk::default();
-    walk.check_object(object, ty, "");
-    walk.problems
+    let mut checker = Checker::default();
+    checker.check_object(object, ty, "");
+    checker.problems
 }
 
-/// The problems in the metadata of an object whose type is not in the table.
+/// The problems in the metadata of an object whose type is not in the schema table.
 pub fn check_metadata(metadata: &Value) -> Vec<Problem> {
-    let mut walk = Walk::default();
-    walk.steps.push(Step::Field("metadata"));
-    walk.check_object(metadata, super::metadata(), "");
-    walk.problems
+    let mut checker = Checker::default();
+    checker.path_steps.push(Step::Field("metadata"));
+    checker.check_object(metadata, super::metadata(), "");
+    checker.problems
 }
 
 /// One step of a path into an object.
@@ -71,14 +71,15 @@ fn push_step(path: &mut String, step: Step<'_>) {
             }
             path.push_str(key);
         }
-        Step::Index(at) => write!(path, "[{at}]").expect("a string can always be written to"),
+        Step::Index(index) => write!(path, "[{index}]").expect("a string can always be written to"),
     }
 }
 
 /// Whether Go clients can parse this time. The crate `jiff` accepts more formats than Go. If one stored object had a
 /// time that Go cannot parse, Go clients could not decode any list that contains the object.
 fn is_go_time(text: &str) -> bool {
-    /// The beginning of the year 0. A time with a UTC offset can be earlier than that.
+    /// The beginning of the year 0, as Unix time. A time with a UTC offset can be earlier, and Go cannot parse its UTC
+    /// form.
     const FIRST_SECOND: i64 = -62_167_219_200;
     /// The format of a time. Each digit is the largest one that is allowed at its position.
     const TIME_FORMAT: &str = "9999-99-99T99:99:59";
@@ -99,62 +100,64 @@ fn has_huge_exponent(text: &str) -> bool {
     exponent.is_some_and(|(_, exponent)| exponent.trim_start_matches(['+', '-']).len() > DIGITS_MAX)
 }
 
+/// Walks through an object and collects its problems.
 #[derive(Default)]
-struct Walk<'a> {
-    steps: Vec<Step<'a>>,
+struct Checker<'a> {
+    path_steps: Vec<Step<'a>>,
     problems: Vec<Problem>,
 }
 
-impl<'a> Walk<'a> {
-    /// Checks an object. `owner` names the parent object's type in error messages; it is "" for the top-level object.
-    fn check_object(&mut self, value: &'a Value, ty: &Type, owner: &str) {
+impl<'a> Checker<'a> {
+    /// Checks an object. `parent_type` names the parent object's type in error messages. It is "" for the top-level
+    /// object.
+    fn check_object(&mut self, value: &'a Value, ty: &Type, parent_type: &str) {
         let map = match value {
             Value::Object(map) => map,
             Value::Null => return,
-            _ => return self.report_wrong_type(value, owner, &go_object(ty)),
+            _ => return self.report_wrong_type(value, parent_type, &go_object_name(ty)),
         };
         for (key, value) in map {
-            self.steps.push(Step::Field(key));
+            self.path_steps.push(Step::Field(key));
             match ty.field(key) {
                 Some(field) => self.check_shape(value, field.shape, ty.short_name()),
                 None => self.report_unknown(),
             }
-            self.steps.pop();
+            self.path_steps.pop();
         }
     }
 
-    fn check_shape(&mut self, value: &'a Value, shape: Shape, owner: &str) {
+    fn check_shape(&mut self, value: &'a Value, shape: Shape, parent_type: &str) {
         match (shape, value) {
             (_, Value::Null) => {}
-            (Shape::One(leaf), _) => self.check_leaf(value, leaf, owner),
+            (Shape::One(leaf), _) => self.check_leaf(value, leaf, parent_type),
             (Shape::List(_), Value::Array(items)) => {
-                for (at, item) in items.iter().enumerate() {
-                    self.steps.push(Step::Index(at));
-                    self.check_shape(item, shape.element(), owner);
-                    self.steps.pop();
+                for (index, item) in items.iter().enumerate() {
+                    self.path_steps.push(Step::Index(index));
+                    self.check_shape(item, shape.element(), parent_type);
+                    self.path_steps.pop();
                 }
             }
             (Shape::Map(_) | Shape::MapOfLists(_), Value::Object(map)) => {
                 for (key, value) in map {
-                    self.steps.push(Step::MapKey(key));
-                    self.check_shape(value, shape.element(), owner);
-                    self.steps.pop();
+                    self.path_steps.push(Step::MapKey(key));
+                    self.check_shape(value, shape.element(), parent_type);
+                    self.path_steps.pop();
                 }
             }
-            _ => self.report_wrong_type(value, owner, &go_shape(shape)),
+            _ => self.report_wrong_type(value, parent_type, &go_shape_name(shape)),
         }
     }
 
-    fn check_leaf(&mut self, value: &'a Value, leaf: Leaf, owner: &str) {
+    fn check_leaf(&mut self, value: &'a Value, leaf: Leaf, parent_type: &str) {
         let text = value.as_str();
         match leaf {
-            Leaf::Object(id) => return self.check_object(value, id.get(), owner),
+            Leaf::Object(id) => return self.check_object(value, id.get(), parent_type),
             Leaf::Quantity => {
                 // A number that is out of range still has the right type, so it is not reported here.
                 let is_number = value.is_number()
                     || text.is_some_and(|t| Quantity::parse(t) != Err(QuantityError::Syntax));
                 if !is_number || text.is_some_and(has_huge_exponent) {
-                    self.report_unreadable(QuantityError::Syntax.to_string());
+                    self.report_parse_error(QuantityError::Syntax.to_string());
                 }
                 return;
             }
@@ -176,44 +179,44 @@ impl<'a> Walk<'a> {
             Leaf::Bytes | Leaf::Time | Leaf::MicroTime | Leaf::Quantity | Leaf::Object(_) => false,
         };
         if !has_right_type {
-            self.report_wrong_type(value, owner, go_leaf(leaf));
+            self.report_wrong_type(value, parent_type, go_leaf_name(leaf));
         }
     }
 
     fn check_base64(&mut self, text: &str) {
         let standard = base64::engine::general_purpose::STANDARD;
-        // Go's decoder ignores line breaks, so users may paste them.
+        // Go's decoder ignores line breaks, so the text may contain line breaks.
         let bytes: Vec<u8> = text
             .bytes()
             .filter(|b| !matches!(b, b'\r' | b'\n'))
             .collect();
         if let Err(error) = standard.decode(bytes) {
-            let at = match error {
-                base64::DecodeError::InvalidByte(at, _)
-                | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+            let offset = match error {
+                base64::DecodeError::InvalidByte(index, _)
+                | base64::DecodeError::InvalidLastSymbol(index, _) => index,
                 _ => text.len(),
             };
-            self.report_unreadable(format!("illegal base64 data at input byte {at}"));
+            self.report_parse_error(format!("illegal base64 data at input byte {offset}"));
         }
     }
 
     fn check_time(&mut self, text: &str) {
         if !is_go_time(text) {
-            let shown: String = text.chars().take(MAX_SHOWN_CHARS).collect();
-            self.report_unreadable(format!(
-                "parsing time {shown:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {shown:?}"
+            let prefix: String = text.chars().take(MAX_SHOWN_CHARS).collect();
+            self.report_parse_error(format!(
+                "parsing time {prefix:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {prefix:?}"
             ));
         }
     }
 
     /// Whether the maximum number of problems is reached. Callers then stop building messages. Building a message is
     /// slower than finding a problem, and an object may have a hundred thousand problems.
-    fn is_full(&self) -> bool {
+    fn has_max_problems(&self) -> bool {
         self.problems.len() == MAX_PROBLEMS
     }
 
     fn report_unknown(&mut self) {
-        if self.is_full() {
+        if self.has_max_problems() {
             return;
         }
         let path = self.path();
@@ -221,24 +224,24 @@ impl<'a> Walk<'a> {
         self.report(path, message, ProblemKind::Unknown);
     }
 
-    fn report_wrong_type(&mut self, value: &Value, owner: &str, go_type: &str) {
-        if self.is_full() {
+    fn report_wrong_type(&mut self, value: &Value, parent_type: &str, go_type: &str) {
+        if self.has_max_problems() {
             return;
         }
-        let found = json_type(value, go_type);
-        let message = if owner.is_empty() {
-            format!("json: cannot unmarshal {found} into Go value of type {go_type}")
+        let found_type = json_type_name(value, go_type);
+        let message = if parent_type.is_empty() {
+            format!("json: cannot unmarshal {found_type} into Go value of type {go_type}")
         } else {
             let field = self.go_field_path();
             format!(
-                "json: cannot unmarshal {found} into Go struct field {owner}.{field} of type {go_type}"
+                "json: cannot unmarshal {found_type} into Go struct field {parent_type}.{field} of type {go_type}"
             )
         };
         self.report(self.path(), message, ProblemKind::WrongType);
     }
 
-    fn report_unreadable(&mut self, message: String) {
-        if self.is_full() {
+    fn report_parse_error(&mut self, message: String) {
+        if self.has_max_problems() {
             return;
         }
         self.report(self.path(), message, ProblemKind::WrongType);
@@ -254,7 +257,7 @@ impl<'a> Walk<'a> {
 
     fn path(&self) -> String {
         let mut path = String::new();
-        for step in &self.steps {
+        for step in &self.path_steps {
             push_step(&mut path, *step);
         }
         path
@@ -266,7 +269,7 @@ impl<'a> Walk<'a> {
             Step::Field(name) => Some(name),
             _ => None,
         };
-        let names: Vec<&str> = self.steps.iter().filter_map(field).collect();
+        let names: Vec<&str> = self.path_steps.iter().filter_map(field).collect();
         names.join(".")
     }
 }
@@ -277,7 +280,7 @@ fn is_int32(value: &Value) -> bool {
 
 /// Go's name for the type of a JSON value. If an integer was expected, the result also contains the number, so that the
 /// user can see that the number is too large or has a fraction.
-fn json_type(value: &Value, expected_type: &str) -> String {
+fn json_type_name(value: &Value, expected_type: &str) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Bool(_) => "bool".to_owned(),
@@ -290,7 +293,7 @@ fn json_type(value: &Value, expected_type: &str) -> String {
 }
 
 /// Go's name for an object type, e.g. `v1.PodSpec`.
-fn go_object(ty: &Type) -> String {
+fn go_object_name(ty: &Type) -> String {
     let mut parts = ty.name.rsplit('.');
     let (name, package) = (
         parts.next().unwrap_or_default(),
@@ -299,10 +302,10 @@ fn go_object(ty: &Type) -> String {
     format!("{package}.{name}")
 }
 
-fn go_shape(shape: Shape) -> String {
+fn go_shape_name(shape: Shape) -> String {
     let leaf = match shape.object() {
-        Some(ty) => go_object(ty),
-        None => go_leaf(shape.leaf()).to_owned(),
+        Some(ty) => go_object_name(ty),
+        None => go_leaf_name(shape.leaf()).to_owned(),
     };
     match shape {
         Shape::One(_) => leaf,
@@ -312,7 +315,7 @@ fn go_shape(shape: Shape) -> String {
     }
 }
 
-fn go_leaf(leaf: Leaf) -> &'static str {
+fn go_leaf_name(leaf: Leaf) -> &'static str {
     match leaf {
         Leaf::String | Leaf::Time | Leaf::MicroTime => "string",
         Leaf::Bool => "bool",

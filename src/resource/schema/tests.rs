@@ -1,9 +1,9 @@
-//! Tests the parser of the schema table, and that the table has the types, tags and patch strategies of Kubernetes.
+//! Tests the parser of the schema table. Also checks that the table has Kubernetes' types, tags and patch strategies.
 
 use super::*;
 
 #[test]
-fn every_type_is_sorted_and_reachable_by_name() {
+fn types_and_fields_are_sorted_and_each_type_is_found_by_name() {
     assert!(types().len() > 300);
     assert!(types().is_sorted_by_key(|ty| ty.name));
     for ty in types() {
@@ -67,12 +67,12 @@ fn protobuf_tags_and_pointers_are_those_of_kubernetes() {
         spec.field("minReadySeconds").unwrap().presence,
         Presence::Optional
     );
-    let volume = find("api.core.v1.Volume")
+    let empty_dir = find("api.core.v1.Volume")
         .unwrap()
         .field("emptyDir")
         .unwrap();
     assert_eq!(
-        (volume.outer_tag, volume.tag, volume.presence),
+        (empty_dir.outer_tag, empty_dir.tag, empty_dir.presence),
         (2, 2, Presence::Pointer)
     );
 }

@@ -8,6 +8,7 @@ use crate::resource::kinds::registry::find;
 #[test]
 fn label_selectors_match_as_in_kubernetes() {
     let labels = json!({"app": "web", "tier": "front", "n": "5", "e": ""});
+    // Each case is a selector, and whether it matches `labels`. There is no label with the key `none`.
     let cases = [
         ("", true),
         ("app=web", true),
@@ -58,11 +59,11 @@ fn invalid_label_selectors_give_status_400() {
 }
 
 #[test]
-fn typed_selectors_match_and_are_checked() {
-    let selector = |value: Value| Labels::of_json(&value);
+fn selectors_in_objects_are_validated_and_match_labels() {
+    let selector = |value: Value| Labels::from_json(&value);
     let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
-    let web = selector(json!({"matchLabels": {"app": "web"}})).unwrap();
-    assert!(web.matches(Some(&labels)) && !web.matches(None));
+    let web_selector = selector(json!({"matchLabels": {"app": "web"}})).unwrap();
+    assert!(web_selector.matches(Some(&labels)) && !web_selector.matches(None));
     let cases = [
         ("In", json!(["web"]), true),
         ("NotIn", json!(["web"]), false),
@@ -142,7 +143,7 @@ fn an_unsupported_field_gives_status_400_with_the_kubernetes_message() {
 }
 
 #[test]
-fn a_selector_gives_the_same_result_with_and_without_parsing() {
+fn selects_gives_the_same_result_as_labels_matches() {
     let expression = |key: &str, operator: &str, values: Value| json!({"matchExpressions": [{"key": key, "operator": operator, "values": values}]});
     let selectors = [
         json!({}),
@@ -158,11 +159,11 @@ fn a_selector_gives_the_same_result_with_and_without_parsing() {
         .iter()
         .flat_map(|s| labels.iter().map(move |l| (s, l)))
     {
-        let typed: LabelSelector = serde_json::from_value(selector.clone()).unwrap();
+        let label_selector: LabelSelector = serde_json::from_value(selector.clone()).unwrap();
         let labels = serde_json::from_value(labels.clone()).unwrap();
-        let expected = Labels::of(&typed).unwrap().matches(Some(&labels));
+        let expected = Labels::of(&label_selector).unwrap().matches(Some(&labels));
         assert_eq!(
-            selects(&typed, Some(&labels)),
+            selects(&label_selector, Some(&labels)),
             expected,
             "{selector} {labels:?}"
         );

@@ -6,14 +6,15 @@ use serde_json::Value;
 
 use super::Causes;
 
-/// The metadata services of AWS and Google. Unlike 169.254.169.254, these addresses are not link-local.
+/// The IPv6 addresses of the metadata services of AWS and Google. These addresses need their own check because, unlike
+/// 169.254.169.254, they are not link-local.
 const METADATA_SERVICES: [Ipv6Addr; 2] = [
     Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
     Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254),
 ];
 
-/// Returns the IP address, or adds an error if the value is not one.
-pub(super) fn ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAddr> {
+/// Returns the IP address, or adds an error if the value is not a valid IP address.
+pub(super) fn check_ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAddr> {
     let address = value.as_str().and_then(|text| text.parse().ok());
     if address.is_none() {
         let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
@@ -22,15 +23,16 @@ pub(super) fn ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAdd
     address
 }
 
-/// Like [`ip`], but for an address to which traffic is forwarded, such as an endpoint. Rejects loopback and link-local
-/// addresses. Otherwise a user could reach servers that only the node may reach, such as the cloud's metadata service.
-pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
-    let Some(address) = ip(value, path, causes) else {
+/// Like [`check_ip`], but for an address to which traffic is forwarded, such as an endpoint. Rejects loopback and
+/// link-local addresses. Otherwise a user could reach servers that only the node may reach, such as the cloud's
+/// metadata service.
+pub(super) fn check_destination(value: &Value, path: &str, causes: &mut Causes) {
+    let Some(address) = check_ip(value, path, causes) else {
         return;
     };
-    // `::ffff:127.0.0.1` is the same as `127.0.0.1` for the kernel.
+    // The kernel treats `::ffff:127.0.0.1` as `127.0.0.1`.
     let address = address.to_canonical();
-    let (is_link_local, is_link_multicast) = match address {
+    let (is_link_local, is_link_local_multicast) = match address {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(v6) => (
             v6.is_unicast_link_local(),
@@ -51,7 +53,7 @@ pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
             "may not be in the link-local range (169.254.0.0/16, fe80::/10)",
         ),
         (
-            is_link_multicast,
+            is_link_local_multicast,
             "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)",
         ),
         (
@@ -65,8 +67,8 @@ pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Adds an error if the text is not a range such as `10.0.0.0/8`.
-pub(super) fn range(text: &str, path: &str, causes: &mut Causes) {
+/// Adds an error if the text is not a CIDR range such as `10.0.0.0/8`.
+pub(super) fn check_range(text: &str, path: &str, causes: &mut Causes) {
     let is_range = text.split_once('/').is_some_and(|(address, bits)| {
         let bits_max = match address.parse() {
             Ok(IpAddr::V4(_)) => 32,
@@ -105,7 +107,7 @@ mod tests {
             ("ff02::1", "may not be in the link-local multicast range"),
         ] {
             let mut causes = Causes::default();
-            destination(&json!(address), "ip", &mut causes);
+            check_destination(&json!(address), "ip", &mut causes);
             assert_eq!(causes.is_empty(), expected.is_empty(), "{address}");
             assert!(causes.to_string().contains(expected), "{causes}");
         }
@@ -121,7 +123,7 @@ mod tests {
             ("a/8", false),
         ] {
             let mut causes = Causes::default();
-            range(text, "r", &mut causes);
+            check_range(text, "r", &mut causes);
             assert_eq!(causes.is_empty(), is_valid, "{text}");
         }
     }

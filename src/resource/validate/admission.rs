@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::{Causes, at_most, check_name};
+use super::{Causes, check_count, check_name};
 use crate::resource::admission::quota::{
     CLAIM_RESOURCES, COUNTED_BY_PLURAL, POD_RESOURCES, SERVICE_RESOURCES, is_counted,
 };
@@ -14,7 +14,7 @@ use crate::resource::schema::quantity::Quantity;
 /// The maximum number of limits in a ResourceQuota. Whenever the usage changes, the whole ResourceQuota is rewritten,
 /// so it must stay small.
 const HARD_LIMITS_MAX: usize = 200;
-const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
+const NEGATIVE_ERROR: &str = "must be greater than or equal to 0";
 /// The quota scopes. In a scope selector, the first five allow only the operator `Exists`.
 const SCOPES: [&str; 7] = [
     "BestEffort",
@@ -30,8 +30,8 @@ const SCOPES: [&str; 7] = [
 pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
     let mut seen_types = BTreeSet::new();
     let items = object["spec"]["limits"].as_array().into_iter().flatten();
-    for (at, item) in items.enumerate() {
-        let path = format!("spec.limits[{at}]");
+    for (index, item) in items.enumerate() {
+        let path = format!("spec.limits[{index}]");
         let kind = item["type"].as_str().unwrap_or_default();
         if !["Container", "Pod", "PersistentVolumeClaim"].contains(&kind) && !kind.contains('/') {
             let detail = "must be a standard limit type or fully qualified";
@@ -60,6 +60,7 @@ pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
 
 /// Checks that minimum ≤ default request ≤ default limit ≤ maximum.
 fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
+    /// The fields in ascending order, each with its name in error messages.
     const FIELDS: [(&str, &str); 4] = [
         ("min", "min value"),
         ("defaultRequest", "default request value"),
@@ -67,28 +68,40 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
         ("max", "max value"),
     ];
     let amount = |field: &str, name: &str| Quantity::parse(item[field][name].as_str()?).ok();
-    for (at, (low, low_label)) in FIELDS.iter().enumerate() {
-        for (name, text) in item[*low].as_object().into_iter().flatten() {
-            let Some(lower) = amount(low, name) else {
+    for (index, (lower_field, lower_label)) in FIELDS.iter().enumerate() {
+        for (name, text) in item[*lower_field].as_object().into_iter().flatten() {
+            let Some(lower) = amount(lower_field, name) else {
                 continue;
             };
             if lower.is_negative() {
-                causes.invalid(format!("{path}.{low}[{name}]"), text, NOT_NEGATIVE);
+                causes.invalid(
+                    format!("{path}.{lower_field}[{name}]"),
+                    text,
+                    NEGATIVE_ERROR,
+                );
             }
-            for (high, high_label) in &FIELDS[at + 1..] {
-                if amount(high, name).is_some_and(|higher| lower > higher) {
-                    let (text, higher) = (text.as_str().unwrap_or_default(), &item[*high][name]);
+            for (higher_field, higher_label) in &FIELDS[index + 1..] {
+                if amount(higher_field, name).is_some_and(|higher| lower > higher) {
+                    let (text, higher) = (
+                        text.as_str().unwrap_or_default(),
+                        &item[*higher_field][name],
+                    );
                     let higher = higher.as_str().unwrap_or_default();
                     let detail =
-                        format!("{low_label} {text} is greater than {high_label} {higher}");
-                    causes.invalid(format!("{path}.{low}[{name}]"), &item[*low][name], &detail);
+                        format!("{lower_label} {text} is greater than {higher_label} {higher}");
+                    causes.invalid(
+                        format!("{path}.{lower_field}[{name}]"),
+                        &item[*lower_field][name],
+                        &detail,
+                    );
                 }
             }
         }
     }
     let ratios = &item["maxLimitRequestRatio"];
     for (name, text) in ratios.as_object().into_iter().flatten() {
-        if amount("maxLimitRequestRatio", name).is_some_and(|ratio| ratio < Quantity::whole(1)) {
+        if amount("maxLimitRequestRatio", name).is_some_and(|ratio| ratio < Quantity::from_units(1))
+        {
             let detail = format!("ratio {} is less than 1", text.as_str().unwrap_or_default());
             causes.invalid(
                 format!("{path}.maxLimitRequestRatio[{name}]"),
@@ -103,7 +116,7 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
 pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let hard = spec["hard"].as_object();
-    at_most(
+    check_count(
         HARD_LIMITS_MAX,
         hard.map_or(0, Map::len),
         "spec.hard",
@@ -112,7 +125,8 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     for (name, text) in hard.into_iter().flatten() {
         let path = format!("spec.hard[{name}]");
         check_name(causes, &path, name, names::qualified);
-        let is_known = is_standard(name) || name.contains('/') || name.contains("hugepages-");
+        let is_known =
+            is_standard_resource(name) || name.contains('/') || name.contains("hugepages-");
         if !is_known {
             causes.invalid(
                 path.clone(),
@@ -124,7 +138,7 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
             continue;
         };
         if amount.is_negative() {
-            causes.invalid(path, text, NOT_NEGATIVE);
+            causes.invalid(path, text, NEGATIVE_ERROR);
         } else if is_object_count(name) && !amount.is_whole() {
             causes.invalid(path, text, "must be an integer");
         }
@@ -138,7 +152,7 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     for requirement in expressions.as_array().into_iter().flatten() {
         let name = requirement["scopeName"].as_str().unwrap_or_default();
         scope_names.push(name);
-        let values = requirement["values"].as_array().map_or(0, Vec::len);
+        let value_count = requirement["values"].as_array().map_or(0, Vec::len);
         match requirement["operator"].as_str().unwrap_or_default() {
             operator if operator != "Exists" && SCOPES[..5].contains(&name) => {
                 let detail = "must be 'Exist' when scope is any of ResourceQuotaScopeTerminating, \
@@ -146,11 +160,11 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
                     ResourceQuotaScopeCrossNamespacePodAffinity";
                 causes.invalid(format!("{path}.operator"), &requirement["operator"], detail);
             }
-            "In" | "NotIn" if values == 0 => {
+            "In" | "NotIn" if value_count == 0 => {
                 let detail = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector";
                 causes.required(format!("{path}.values"), detail);
             }
-            "Exists" | "DoesNotExist" if values > 0 => {
+            "Exists" | "DoesNotExist" if value_count > 0 => {
                 let detail = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
                 causes.invalid(format!("{path}.values"), &requirement["values"], detail);
             }
@@ -164,7 +178,7 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     check_scopes(&scope_names, spec, path, causes);
 }
 
-/// Checks that the scopes exist, do not contradict each other, and are allowed for the limited resources.
+/// Checks that the scopes exist, do not contradict each other, and are allowed for the resources in `spec.hard`.
 fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) {
     let value = scopes.iter().copied().collect::<Value>();
     let hard = spec["hard"].as_object().into_iter().flatten();
@@ -181,7 +195,7 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
         };
         if !hard
             .iter()
-            .filter(|name| is_standard(name))
+            .filter(|name| is_standard_resource(name))
             .all(is_allowed_in_scope)
         {
             causes.invalid(path, &value, "unsupported scope applied to resource");
@@ -197,7 +211,7 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
     }
 }
 
-fn is_standard(name: &str) -> bool {
+fn is_standard_resource(name: &str) -> bool {
     POD_RESOURCES.contains(&name)
         || SERVICE_RESOURCES.contains(&name)
         || CLAIM_RESOURCES.contains(&name)
@@ -206,14 +220,14 @@ fn is_standard(name: &str) -> bool {
 
 /// Whether this quota resource counts objects, like `pods` or `count/jobs.batch`.
 fn is_object_count(name: &str) -> bool {
-    let is_object_kind = ["pods", "persistentvolumeclaims"].contains(&name);
-    is_object_kind
+    let is_pods_or_claims = ["pods", "persistentvolumeclaims"].contains(&name);
+    is_pods_or_claims
         || name.starts_with("count/")
         || SERVICE_RESOURCES.contains(&name)
         || COUNTED_BY_PLURAL.contains(&name)
 }
 
-/// The scopes of a quota cannot change.
+/// Validates an update of a `ResourceQuota`. Its scopes must not change.
 pub(crate) fn quota_update(new: &Value, current: &Value, causes: &mut Causes) {
     let scopes = |object: &Value| -> BTreeSet<String> {
         let scopes = object["spec"]["scopes"].as_array().into_iter().flatten();
@@ -226,15 +240,15 @@ pub(crate) fn quota_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-/// Warns about resources that Kagero does not count.
+/// Warns about each resource in a quota whose usage Kagero does not count.
 pub(crate) fn quota_warnings(new: &Value, current: Option<&Value>) -> Vec<String> {
     if current.is_some_and(|current| current["spec"] == new["spec"]) {
         return Vec::new();
     }
     let hard = new["spec"]["hard"].as_object().into_iter().flatten();
-    let unknown = hard.filter(|(name, _)| !is_counted(name));
+    let not_counted = hard.filter(|(name, _)| !is_counted(name));
     let warning = |(name, _)| format!("spec.hard[{name}]: not counted by Kagero yet; ignored");
-    unknown.map(warning).collect()
+    not_counted.map(warning).collect()
 }
 
 #[cfg(test)]
@@ -243,7 +257,7 @@ mod tests {
 
     use super::*;
 
-    fn fields(check: super::super::Check, spec: &Value) -> String {
+    fn invalid_fields(check: super::super::Check, spec: &Value) -> String {
         let mut causes = Causes::default();
         check(&json!({ "spec": spec }), &mut causes);
         let fields: Vec<_> = causes.iter().map(|cause| cause.field.as_str()).collect();
@@ -280,7 +294,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                fields(limit_range, &json!({"limits": [item]})),
+                invalid_fields(limit_range, &json!({"limits": [item]})),
                 expected,
                 "{item}"
             );
@@ -332,7 +346,7 @@ mod tests {
                 format!("{selector_path}.operator"),
             ),
         ] {
-            assert_eq!(fields(quota, &spec), expected, "{spec}");
+            assert_eq!(invalid_fields(quota, &spec), expected, "{spec}");
         }
         let warnings = quota_warnings(
             &json!({"spec": {"hard": {"count/events": "1", "pods": "1"}}}),

@@ -3,15 +3,16 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use super::fields::{each, one_of};
-use super::webhook::matching;
+use super::fields::{check_one_of, items_with_paths};
+use super::webhook::check_matching;
 use crate::resource::request::names;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;
-use crate::resource::webhook::conditions::{self, AUTHORIZER, expression};
+use crate::resource::webhook::conditions::{self, AUTHORIZER, check_expression};
 
 /// The maximum number of audit annotations of one policy, as in Kubernetes.
 const AUDIT_ANNOTATIONS_MAX: usize = 20;
+/// The allowed values of `reason` in a policy's validation.
 const REASONS: [&str; 4] = [
     "Forbidden",
     "Invalid",
@@ -32,12 +33,12 @@ pub(crate) fn validating(object: &Value, causes: &mut Causes) {
         .copied()
         .filter(|name| *name != AUTHORIZER)
         .collect();
-    for (path, rule) in each(spec, "spec", "validations") {
-        expression(rule, &path, "expression", &variables, causes);
+    for (path, rule) in items_with_paths(spec, "spec", "validations") {
+        check_expression(rule, &path, "expression", &variables, causes);
         if !rule["messageExpression"].is_null() {
-            expression(rule, &path, "messageExpression", &message_variables, causes);
+            check_expression(rule, &path, "messageExpression", &message_variables, causes);
         }
-        one_of(rule, &path, "reason", &REASONS, causes);
+        check_one_of(rule, &path, "reason", &REASONS, causes);
     }
     check_audit_annotations(object, &variables, causes);
 }
@@ -49,18 +50,18 @@ fn check_audit_annotations(object: &Value, variables: &[&str], causes: &mut Caus
     if count > AUDIT_ANNOTATIONS_MAX {
         return causes.too_many("spec.auditAnnotations", count, AUDIT_ANNOTATIONS_MAX as u64);
     }
-    let policy = object["metadata"]["name"].as_str().unwrap_or("policy");
-    let mut seen = Vec::new();
-    for (path, annotation) in each(spec, "spec", "auditAnnotations") {
+    let policy_name = object["metadata"]["name"].as_str().unwrap_or("policy");
+    let mut seen_keys = Vec::new();
+    for (path, annotation) in items_with_paths(spec, "spec", "auditAnnotations") {
         let key = annotation["key"].as_str().unwrap_or_default();
-        if let Some(error) = names::qualified(&format!("{policy}/{key}")) {
+        if let Some(error) = names::qualified(&format!("{policy_name}/{key}")) {
             causes.invalid(format!("{path}.key"), &annotation["key"], &error);
         }
-        if seen.contains(&key) {
+        if seen_keys.contains(&key) {
             causes.duplicate(format!("{path}.key"), &annotation["key"]);
         }
-        seen.push(key);
-        expression(annotation, &path, "valueExpression", variables, causes);
+        seen_keys.push(key);
+        check_expression(annotation, &path, "valueExpression", variables, causes);
     }
 }
 
@@ -68,7 +69,7 @@ fn check_audit_annotations(object: &Value, variables: &[&str], causes: &mut Caus
 pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let variables = check_common_fields(spec, causes);
-    one_of(
+    check_one_of(
         spec,
         "spec",
         "reinvocationPolicy",
@@ -78,9 +79,9 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
     if !is_non_empty_list(&spec["mutations"]) {
         causes.required("spec.mutations", "mutations must contain at least one item");
     }
-    for (path, mutation) in each(spec, "spec", "mutations") {
+    for (path, mutation) in items_with_paths(spec, "spec", "mutations") {
         let fields = ["applyConfiguration", "jsonPatch"];
-        let (used, unused) = match mutation["patchType"].as_str() {
+        let (used_field, unused_field) = match mutation["patchType"].as_str() {
             Some("ApplyConfiguration") => (fields[0], fields[1]),
             Some("JSONPatch") => (fields[1], fields[0]),
             _ => {
@@ -89,24 +90,30 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
                 continue;
             }
         };
-        if !mutation[unused].is_null() {
+        if !mutation[unused_field].is_null() {
             causes.forbidden(
-                format!("{path}.{unused}"),
+                format!("{path}.{unused_field}"),
                 "must not be set for this patchType",
             );
         }
-        let path = format!("{path}.{used}");
-        expression(&mutation[used], &path, "expression", &variables, causes);
+        let path = format!("{path}.{used_field}");
+        check_expression(
+            &mutation[used_field],
+            &path,
+            "expression",
+            &variables,
+            causes,
+        );
     }
 }
 
 /// Validates the fields that both kinds of policy have. Returns the variables that the policy's expressions may read.
 fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
-    one_of(spec, "spec", "failurePolicy", &["Fail", "Ignore"], causes);
+    check_one_of(spec, "spec", "failurePolicy", &["Fail", "Ignore"], causes);
     let constraints = &spec["matchConstraints"];
     if is_non_empty_list(&constraints["resourceRules"]) {
         for rules in ["resourceRules", "excludeResourceRules"] {
-            matching(constraints, "spec.matchConstraints", rules, causes);
+            check_matching(constraints, "spec.matchConstraints", rules, causes);
         }
     } else {
         causes.required("spec.matchConstraints.resourceRules", "");
@@ -129,7 +136,7 @@ fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
         causes,
     );
     variables.push("variables");
-    for (path, variable) in each(spec, "spec", "variables") {
+    for (path, variable) in items_with_paths(spec, "spec", "variables") {
         let name = variable["name"].as_str().unwrap_or_default();
         let is_identifier_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
         if name.is_empty()
@@ -142,12 +149,13 @@ fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
                 "name is not a valid CEL identifier",
             );
         }
-        expression(variable, &path, "expression", &variables, causes);
+        check_expression(variable, &path, "expression", &variables, causes);
     }
     variables
 }
 
-/// Validates a `ValidatingAdmissionPolicyBinding`, which has all fields of a mutating binding, and `validationActions`.
+/// Validates a `ValidatingAdmissionPolicyBinding`, which has the same fields as a mutating binding, plus
+/// `validationActions`.
 pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
     mutating_binding(object, causes);
     let (path, actions) = (
@@ -159,9 +167,9 @@ pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
     }
     let action_list = actions.as_array().map_or(&[][..], Vec::as_slice);
     for (index, action) in action_list.iter().enumerate() {
-        let known = ["Audit", "Deny", "Warn"];
-        if !known.iter().any(|name| action == name) {
-            causes.not_supported(format!("{path}[{index}]"), action, &known);
+        let allowed_actions = ["Audit", "Deny", "Warn"];
+        if !allowed_actions.iter().any(|name| action == name) {
+            causes.not_supported(format!("{path}[{index}]"), action, &allowed_actions);
         }
         if action_list[..index].contains(action) {
             causes.duplicate(format!("{path}[{index}]"), action);
@@ -181,7 +189,7 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
         causes.required("spec.policyName", "");
     }
     for rules in ["resourceRules", "excludeResourceRules"] {
-        matching(
+        check_matching(
             &spec["matchResources"],
             "spec.matchResources",
             rules,
@@ -200,14 +208,14 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
         causes.required(path, "one of name or selector must be specified");
     }
     if selector.is_object()
-        && let Err(why) = Labels::of_json(selector)
+        && let Err(why) = Labels::from_json(selector)
     {
         causes.invalid(format!("{path}.selector"), selector, &why.to_string());
     }
     if params["parameterNotFoundAction"].is_null() {
         causes.required(format!("{path}.parameterNotFoundAction"), "");
     }
-    one_of(
+    check_one_of(
         params,
         path,
         "parameterNotFoundAction",
@@ -228,42 +236,45 @@ mod tests {
     }
 
     #[test]
-    fn policy_that_cannot_work_is_refused() {
+    fn invalid_policies_and_bindings_are_refused() {
         let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]});
-        let policy = |change: Value| {
+        let policy_errors = |change: Value| {
             let mut spec = json!({"matchConstraints": {"resourceRules": [rule]},
                 "validations": [{"expression": "object.spec.x == variables.y"}]});
             json_patch::merge(&mut spec, &change);
             invalid_fields(validating, &spec)
         };
-        assert_eq!(policy(json!({})), "");
-        assert_eq!(policy(json!({"validations": null})), "validations");
+        assert_eq!(policy_errors(json!({})), "");
+        assert_eq!(policy_errors(json!({"validations": null})), "validations");
         let rule = json!({"validations": [{"expression": "params.x"}]});
-        assert_eq!(policy(rule), "validations[0].expression");
+        assert_eq!(policy_errors(rule), "validations[0].expression");
         let authorizer_call = "authorizer.path('/').check('get').reason()";
         let rule = json!({"validations": [{"expression": authorizer_call, "messageExpression": authorizer_call}]});
-        assert_eq!(policy(rule), "validations[0].messageExpression");
+        assert_eq!(policy_errors(rule), "validations[0].messageExpression");
         let annotation = |key: &str| json!({"key": key, "valueExpression": "object.metadata.name"});
         let annotations =
             json!({"auditAnnotations": [annotation("a"), annotation("a b"), annotation("a")]});
         assert_eq!(
-            policy(annotations),
+            policy_errors(annotations),
             "auditAnnotations[1].key auditAnnotations[2].key"
         );
         assert_eq!(
-            policy(json!({"matchConstraints": null})),
+            policy_errors(json!({"matchConstraints": null})),
             "matchConstraints.resourceRules"
         );
-        let binding = |spec: Value| invalid_fields(validating_binding, &spec);
+        let binding_errors = |spec: Value| invalid_fields(validating_binding, &spec);
         assert_eq!(
-            binding(json!({"policyName": "a", "validationActions": ["Deny"]})),
+            binding_errors(json!({"policyName": "a", "validationActions": ["Deny"]})),
             ""
         );
         assert_eq!(
-            binding(json!({"policyName": "a", "validationActions": ["Deny", "Warn"]})),
+            binding_errors(json!({"policyName": "a", "validationActions": ["Deny", "Warn"]})),
             "validationActions"
         );
         let params = json!({"policyName": "a", "validationActions": ["Deny"], "paramRef": {}});
-        assert_eq!(binding(params), "paramRef paramRef.parameterNotFoundAction");
+        assert_eq!(
+            binding_errors(params),
+            "paramRef paramRef.parameterNotFoundAction"
+        );
     }
 }

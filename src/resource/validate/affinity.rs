@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{each, one_of};
+use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, check_name};
 use crate::resource::limits::NEIGHBOUR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
@@ -17,12 +17,12 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 /// Validates the scheduling constraints in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let affinity = &spec["affinity"];
-    let rule_size = pod_rule_size(spec);
-    if rule_size > NEIGHBOUR_REQUIREMENTS_MAX {
+    let requirement_count = count_pod_requirements(spec);
+    if requirement_count > NEIGHBOUR_REQUIREMENTS_MAX {
         let detail = format!(
             "affinity to pods and topology spread may have at most {NEIGHBOUR_REQUIREMENTS_MAX} terms and requirements"
         );
-        return causes.invalid(path, &json!(rule_size), &detail);
+        return causes.invalid(path, &json!(requirement_count), &detail);
     }
     check_node_affinity(
         &affinity["nodeAffinity"],
@@ -31,10 +31,10 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     );
     for kind in ["podAffinity", "podAntiAffinity"] {
         let (rules, path) = (&affinity[kind], format!("{path}.affinity.{kind}"));
-        for (path, term) in each(rules, &path, REQUIRED) {
+        for (path, term) in items_with_paths(rules, &path, REQUIRED) {
             check_pod_term(term, &path, causes);
         }
-        for (path, term) in each(rules, &path, PREFERRED) {
+        for (path, term) in items_with_paths(rules, &path, PREFERRED) {
             check_weight(term, &path, causes);
             check_pod_term(
                 &term["podAffinityTerm"],
@@ -48,18 +48,18 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Counts the pod affinity terms, pod anti-affinity terms and topology spread constraints. Each selector requirement,
-/// label key and namespace in them also counts as one.
-fn pod_rule_size(spec: &Value) -> usize {
+/// label key and namespace in these terms and constraints adds one to the count.
+fn count_pod_requirements(spec: &Value) -> usize {
     let list_len = |value: &Value| value.as_array().map_or(0, Vec::len);
     let selector_size = |selector: &Value| {
         let labels = selector["matchLabels"].as_object();
         labels.map_or(0, serde_json::Map::len) + list_len(&selector["matchExpressions"])
     };
     let term_size = |term: &Value| {
-        let lists = ["matchLabelKeys", "mismatchLabelKeys", "namespaces"];
-        let lists = lists.map(|name| list_len(&term[name]));
-        let lists: usize = lists.into_iter().sum();
-        1 + lists
+        let list_fields = ["matchLabelKeys", "mismatchLabelKeys", "namespaces"];
+        let lengths = list_fields.map(|name| list_len(&term[name]));
+        let list_items: usize = lengths.into_iter().sum();
+        1 + list_items
             + selector_size(&term["labelSelector"])
             + selector_size(&term["namespaceSelector"])
     };
@@ -73,41 +73,43 @@ fn pod_rule_size(spec: &Value) -> usize {
         total_size(&kind[REQUIRED], |term| term)
             + total_size(&kind[PREFERRED], |weighted| &weighted["podAffinityTerm"])
     });
-    let spread = total_size(&spec["topologySpreadConstraints"], |term| term);
-    affinity_sizes.into_iter().sum::<usize>() + spread
+    let spread_size = total_size(&spec["topologySpreadConstraints"], |term| term);
+    affinity_sizes.into_iter().sum::<usize>() + spread_size
 }
 
 fn check_node_affinity(affinity: &Value, path: &str, causes: &mut Causes) {
     let required = &affinity[REQUIRED];
-    let terms = format!("{path}.{REQUIRED}.nodeSelectorTerms");
+    let terms_path = format!("{path}.{REQUIRED}.nodeSelectorTerms");
     if !required.is_null() && !is_non_empty_list(&required["nodeSelectorTerms"]) {
-        causes.required(terms, "must have at least one node selector term");
+        causes.required(terms_path, "must have at least one node selector term");
     }
-    for (path, term) in each(required, &format!("{path}.{REQUIRED}"), "nodeSelectorTerms") {
+    for (path, term) in
+        items_with_paths(required, &format!("{path}.{REQUIRED}"), "nodeSelectorTerms")
+    {
         check_node_term(term, &path, causes);
     }
-    for (path, term) in each(affinity, path, PREFERRED) {
+    for (path, term) in items_with_paths(affinity, path, PREFERRED) {
         check_weight(term, &path, causes);
         check_node_term(&term["preference"], &format!("{path}.preference"), causes);
     }
 }
 
 fn check_node_term(term: &Value, path: &str, causes: &mut Causes) {
-    for (path, requirement) in each(term, path, "matchExpressions") {
+    for (path, requirement) in items_with_paths(term, path, "matchExpressions") {
         let key = requirement["key"].as_str().unwrap_or_default();
         check_name(causes, format!("{path}.key"), key, names::qualified);
-        let values = requirement["values"].as_array().map_or(0, Vec::len);
+        let value_count = requirement["values"].as_array().map_or(0, Vec::len);
         let values_path = format!("{path}.values");
         match requirement["operator"].as_str().unwrap_or_default() {
-            "In" | "NotIn" if values == 0 => {
+            "In" | "NotIn" if value_count == 0 => {
                 let detail = "must be specified when `operator` is 'In' or 'NotIn'";
                 causes.required(values_path, detail);
             }
-            "Exists" | "DoesNotExist" if values > 0 => {
+            "Exists" | "DoesNotExist" if value_count > 0 => {
                 let detail = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
                 causes.forbidden(values_path, detail);
             }
-            "Gt" | "Lt" if values != 1 => {
+            "Gt" | "Lt" if value_count != 1 => {
                 let detail = "must be specified single value when `operator` is 'Lt' or 'Gt'";
                 causes.required(values_path, detail);
             }
@@ -132,7 +134,7 @@ fn check_pod_term(term: &Value, path: &str, causes: &mut Causes) {
     for field in ["labelSelector", "namespaceSelector"] {
         check_selector(&term[field], &format!("{path}.{field}"), causes);
     }
-    for (path, name) in each(term, path, "namespaces") {
+    for (path, name) in items_with_paths(term, path, "namespaces") {
         check_name(
             causes,
             path,
@@ -149,7 +151,7 @@ fn check_selector(selector: &Value, path: &str, causes: &mut Causes) {
     if selector.is_null() {
         return;
     }
-    if let Err(error) = Labels::of_json(selector) {
+    if let Err(error) = Labels::from_json(selector) {
         causes.invalid(path, selector, &error.to_string());
     }
 }
@@ -163,7 +165,7 @@ fn check_topology_key(object: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn check_label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes) {
-    let keys = each(object, path, field);
+    let keys = items_with_paths(object, path, field);
     if !keys.is_empty() && object["labelSelector"].is_null() {
         let detail = "must not be specified when labelSelector is not set";
         return causes.forbidden(format!("{path}.{field}"), detail);
@@ -180,7 +182,7 @@ fn check_label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes
 
 fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
-    for (path, constraint) in each(spec, path, "topologySpreadConstraints") {
+    for (path, constraint) in items_with_paths(spec, path, "topologySpreadConstraints") {
         for field in ["maxSkew", "minDomains"] {
             let value = &constraint[field];
             let should_check = field == "maxSkew" || !value.is_null();
@@ -208,7 +210,7 @@ fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
             );
         }
         for field in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
-            one_of(constraint, &path, field, &["Honor", "Ignore"], causes);
+            check_one_of(constraint, &path, field, &["Honor", "Ignore"], causes);
         }
         check_selector(
             &constraint["labelSelector"],
@@ -231,7 +233,7 @@ fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
 
 fn check_gates(spec: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
-    for (gate_path, gate) in each(spec, path, "schedulingGates") {
+    for (gate_path, gate) in items_with_paths(spec, path, "schedulingGates") {
         let name = gate["name"].as_str().unwrap_or_default();
         check_name(causes, gate_path.clone(), name, names::qualified);
         if !seen.insert(name) {
@@ -248,7 +250,7 @@ fn check_gates(spec: &Value, path: &str, causes: &mut Causes) {
 mod tests {
     use super::*;
 
-    fn causes(spec: &Value) -> String {
+    fn errors_of(spec: &Value) -> String {
         let mut causes = Causes::default();
         check(spec, "spec", &mut causes);
         causes.to_string()
@@ -258,27 +260,30 @@ mod tests {
     fn invalid_affinity_terms_are_refused() {
         let term = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "zone"});
         let with_affinity = |term: &Value| json!({"affinity": {"podAffinity": {REQUIRED: [term]}}});
-        assert_eq!(causes(&with_affinity(&term)), "");
+        assert_eq!(errors_of(&with_affinity(&term)), "");
         let mut invalid_term = term.clone();
         invalid_term["topologyKey"] = json!("");
         assert!(
-            causes(&with_affinity(&invalid_term))
+            errors_of(&with_affinity(&invalid_term))
                 .ends_with("topologyKey: Required value: can not be empty")
         );
         invalid_term["topologyKey"] = json!("zone");
         invalid_term["labelSelector"] =
             json!({"matchExpressions": [{"key": "a", "operator": "Near"}]});
-        assert!(causes(&with_affinity(&invalid_term)).contains("[0].labelSelector: Invalid value"));
+        assert!(
+            errors_of(&with_affinity(&invalid_term)).contains("[0].labelSelector: Invalid value")
+        );
         let weighted = json!({"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 101, "podAffinityTerm": term}]}}});
         assert!(
-            causes(&weighted).ends_with("weight: Invalid value: 101: must be in the range 1-100")
+            errors_of(&weighted)
+                .ends_with("weight: Invalid value: 101: must be in the range 1-100")
         );
         let node = json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": []}}}});
-        assert!(causes(&node).ends_with("must have at least one node selector term"));
+        assert!(errors_of(&node).ends_with("must have at least one node selector term"));
         let requirement = json!({"key": "disk", "operator": "In", "values": []});
         let node = json!({"affinity": {"nodeAffinity": {REQUIRED:
             {"nodeSelectorTerms": [{"matchExpressions": [requirement]}]}}}});
-        assert!(causes(&node).contains("matchExpressions[0].values: Required value"));
+        assert!(errors_of(&node).contains("matchExpressions[0].values: Required value"));
     }
 
     #[test]
@@ -287,7 +292,7 @@ mod tests {
             let mut constraint =
                 json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"});
             json_patch::merge(&mut constraint, &patch);
-            causes(&json!({"topologySpreadConstraints": [constraint]}))
+            errors_of(&json!({"topologySpreadConstraints": [constraint]}))
         };
         assert_eq!(spread(json!({})), "");
         assert!(spread(json!({"maxSkew": 0})).ends_with("must be greater than zero"));
@@ -295,7 +300,7 @@ mod tests {
         assert!(spread(json!({"nodeTaintsPolicy": "Odd"})).contains("supported values"));
         assert!(spread(json!({"matchLabelKeys": ["a"]})).contains("labelSelector is not set"));
         let gates = json!({"schedulingGates": [{"name": "a/b"}, {"name": "a/b"}], "nodeName": "n"});
-        let text = causes(&gates);
+        let text = errors_of(&gates);
         assert!(
             text.contains("schedulingGates[1]: Duplicate value"),
             "{text}"

@@ -2,14 +2,15 @@
 
 use serde_json::Value;
 
-use super::{Causes, at_most};
+use super::{Causes, check_count};
 use crate::resource::request::names;
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::Labels;
 
-/// The maximum period of a scaling policy, and the maximum stabilization window, in seconds.
+/// The maximum period of a scaling policy, in seconds.
 const PERIOD_SECONDS_MAX: i64 = 1_800;
+/// The maximum stabilization window, in seconds.
 const WINDOW_SECONDS_MAX: i64 = 3_600;
 /// The maximum number of metrics of an autoscaler. For each metric, the controller reads all containers of all pods.
 const METRICS_MAX: usize = 64;
@@ -34,17 +35,18 @@ pub(crate) fn autoscaler(object: &Value, causes: &mut Causes) {
         causes.invalid("spec.maxReplicas", max, detail);
     }
     let metrics = spec["metrics"].as_array().into_iter().flatten();
-    at_most(METRICS_MAX, metrics.clone().count(), "spec.metrics", causes);
-    for (at, metric) in metrics.enumerate() {
-        check_metric(metric, &format!("spec.metrics[{at}]"), causes);
+    check_count(METRICS_MAX, metrics.clone().count(), "spec.metrics", causes);
+    for (index, metric) in metrics.enumerate() {
+        check_metric(metric, &format!("spec.metrics[{index}]"), causes);
     }
     for direction in ["scaleUp", "scaleDown"] {
         let path = format!("spec.behavior.{direction}");
-        check_rules(&spec["behavior"][direction], &path, causes);
+        check_scaling_rules(&spec["behavior"][direction], &path, causes);
     }
 }
 
 fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
+    /// Each metric type, with the field that describes a metric of that type.
     const SOURCES: [(&str, &str); 5] = [
         ("ContainerResource", "containerResource"),
         ("External", "external"),
@@ -96,18 +98,18 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
 
 /// Validates a metric of type `Pods`, `Object` or `External`. An extension API server provides these metrics.
 fn check_custom_metric(source: &Value, field: &str, path: &str, causes: &mut Causes) {
-    let metric = &source["metric"]["name"];
-    match non_empty_str(metric) {
+    let metric_name = &source["metric"]["name"];
+    match non_empty_str(metric_name) {
         None => causes.required(format!("{path}.metric.name"), "must specify a metric name"),
         Some(name) => {
             if let Some(error) = names::path_segment(name) {
-                causes.invalid(format!("{path}.metric.name"), metric, &error);
+                causes.invalid(format!("{path}.metric.name"), metric_name, &error);
             }
         }
     }
     let selector = &source["metric"]["selector"];
     if selector.is_object()
-        && let Err(why) = Labels::of_json(selector)
+        && let Err(why) = Labels::from_json(selector)
     {
         causes.invalid(
             format!("{path}.metric.selector"),
@@ -139,11 +141,11 @@ fn check_custom_metric(source: &Value, field: &str, path: &str, causes: &mut Cau
     }
 }
 
-fn check_rules(rules: &Value, path: &str, causes: &mut Causes) {
+fn check_scaling_rules(rules: &Value, path: &str, causes: &mut Causes) {
     let select_policy = &rules["selectPolicy"];
-    let known = ["Disabled", "Max", "Min"];
-    if !select_policy.is_null() && !known.iter().any(|known| select_policy == known) {
-        causes.not_supported(format!("{path}.selectPolicy"), select_policy, &known);
+    let allowed = ["Disabled", "Max", "Min"];
+    if !select_policy.is_null() && !allowed.iter().any(|choice| select_policy == choice) {
+        causes.not_supported(format!("{path}.selectPolicy"), select_policy, &allowed);
     }
     let window = &rules["stabilizationWindowSeconds"];
     if window
@@ -158,8 +160,8 @@ fn check_rules(rules: &Value, path: &str, causes: &mut Causes) {
         );
     }
     let policies = rules["policies"].as_array().into_iter().flatten();
-    for (at, policy) in policies.enumerate() {
-        let path = format!("{path}.policies[{at}]");
+    for (index, policy) in policies.enumerate() {
+        let path = format!("{path}.policies[{index}]");
         if policy["type"] != "Pods" && policy["type"] != "Percent" {
             causes.not_supported(
                 format!("{path}.type"),

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{each, one_of};
-use super::workload::{pod_template, selector};
-use super::{Causes, at_most, non_negative};
+use super::fields::{check_one_of, items_with_paths};
+use super::workload::{check_pod_template, check_selector};
+use super::{Causes, check_count, check_non_negative};
 use crate::resource::cron::{Schedule, time_zone};
-use crate::resource::defaults::batch::{CONTROLLER_UID, JOB_NAME};
+use crate::resource::defaults::batch::{CONTROLLER_UID_LABELS, JOB_NAME_LABELS};
 use crate::resource::indexes::Indexes;
-use crate::resource::schema::json::{ensure_object, items, remove};
+use crate::resource::schema::json::{ensure_object, items_mut, remove};
 use crate::resource::selector::Labels;
 
 /// The maximum parallelism of an Indexed Job, and the maximum number of failed indexes, as in Kubernetes.
 const INDEXED_MAX: i64 = 100_000;
 /// The maximum number of rules in a failure or success policy, as in Kubernetes.
 const RULES_MAX: usize = 20;
-/// The maximum number of exit codes or conditions in a rule, as in Kubernetes.
+/// The maximum numbers of exit codes and of pod conditions in a rule, as in Kubernetes.
 const EXIT_CODES_MAX: usize = 255;
-const PATTERNS_MAX: usize = 20;
+const POD_CONDITIONS_MAX: usize = 20;
 /// The maximum length of a CronJob's name, in bytes. The names of its Jobs are eleven bytes longer and must fit into a
 /// label value.
 const CRON_NAME_BYTES_MAX: usize = 52;
@@ -29,9 +29,9 @@ const HOST_NAME_BYTES_MAX: usize = 63;
 /// Validates a `batch/v1 Job`.
 pub(crate) fn job(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    let matcher = selector(spec, "job", causes);
-    check_generated_selector(object, matcher.as_ref(), causes);
-    check_job_spec(spec, "spec", matcher.as_ref(), causes);
+    let selector = check_selector(spec, "job", causes);
+    check_generated_selector(object, selector.as_ref(), causes);
+    check_job_spec(spec, "spec", selector.as_ref(), causes);
     let completions = spec["completions"].as_i64().unwrap_or(0);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     if is_indexed(spec) && completions > 0 {
@@ -57,7 +57,7 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
         "selector",
         "manualSelector",
     ];
-    // An Indexed Job may change `completions` if the new value equals `parallelism`.
+    // An Indexed Job is "elastic": it may change `completions` if the new value equals `parallelism`.
     let is_elastic = is_indexed(new) && new["completions"] == new["parallelism"];
     if !is_elastic {
         immutable_fields.push("completions");
@@ -86,7 +86,7 @@ fn immutable_pod_spec(job_spec: &Value) -> Value {
     }
     remove(ensure_object(&mut pod, "affinity"), "nodeAffinity");
     for list in ["initContainers", "containers"] {
-        for container in items(&mut pod, list) {
+        for container in items_mut(&mut pod, list) {
             remove(container, "resources");
         }
     }
@@ -101,7 +101,7 @@ pub(crate) fn cron_job(object: &Value, causes: &mut Causes) {
         causes.invalid("metadata.name", &object["metadata"]["name"], &detail);
     }
     check_schedule(spec, causes);
-    one_of(
+    check_one_of(
         spec,
         "spec",
         "concurrencyPolicy",
@@ -113,7 +113,7 @@ pub(crate) fn cron_job(object: &Value, causes: &mut Causes) {
         "successfulJobsHistoryLimit",
         "failedJobsHistoryLimit",
     ] {
-        non_negative(spec, "spec", field, causes);
+        check_non_negative(spec, "spec", field, causes);
     }
     let job = &spec["jobTemplate"]["spec"];
     let path = "spec.jobTemplate.spec";
@@ -165,8 +165,8 @@ fn is_indexed(spec: &Value) -> bool {
     spec["completionMode"] == "Indexed"
 }
 
-/// Checks that the client did not interfere with the selector and labels that the server generates.
-fn check_generated_selector(object: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
+/// Checks that the client did not change the selector and the labels that the server generates.
+fn check_generated_selector(object: &Value, selector: Option<&Labels>, causes: &mut Causes) {
     let (spec, meta) = (&object["spec"], &object["metadata"]);
     if spec["manualSelector"] == true {
         return;
@@ -174,16 +174,19 @@ fn check_generated_selector(object: &Value, matcher: Option<&Labels>, causes: &m
     let path = "spec.template.metadata.labels";
     let labels = &spec["template"]["metadata"]["labels"];
     let mut expected = json!({});
-    for (names, value) in [(CONTROLLER_UID, &meta["uid"]), (JOB_NAME, &meta["name"])] {
-        for name in names {
-            if labels[name] != *value {
+    for (keys, value) in [
+        (CONTROLLER_UID_LABELS, &meta["uid"]),
+        (JOB_NAME_LABELS, &meta["name"]),
+    ] {
+        for key in keys {
+            if labels[key] != *value {
                 let detail = format!("must be {value}");
-                causes.invalid(format!("{path}[{name}]"), &labels[name], &detail);
+                causes.invalid(format!("{path}[{key}]"), &labels[key], &detail);
             }
-            expected[name] = value.clone();
+            expected[key] = value.clone();
         }
     }
-    if matcher.is_some_and(|matcher| !matcher.matches_json(&expected)) {
+    if selector.is_some_and(|selector| !selector.matches_json(&expected)) {
         causes.invalid(
             "spec.selector",
             &spec["selector"],
@@ -192,7 +195,7 @@ fn check_generated_selector(object: &Value, matcher: Option<&Labels>, causes: &m
     }
 }
 
-fn check_job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &mut Causes) {
+fn check_job_spec(spec: &Value, path: &str, selector: Option<&Labels>, causes: &mut Causes) {
     for field in [
         "parallelism",
         "completions",
@@ -202,16 +205,16 @@ fn check_job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &m
         "backoffLimitPerIndex",
         "maxFailedIndexes",
     ] {
-        non_negative(spec, path, field, causes);
+        check_non_negative(spec, path, field, causes);
     }
-    pod_template(
+    check_pod_template(
         &spec["template"],
         &format!("{path}.template"),
-        matcher,
+        selector,
         &["OnFailure", "Never"],
         causes,
     );
-    one_of(
+    check_one_of(
         spec,
         path,
         "completionMode",
@@ -226,7 +229,7 @@ fn check_job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &m
     } else {
         &["Failed"]
     };
-    one_of(spec, path, "podReplacementPolicy", policies, causes);
+    check_one_of(spec, path, "podReplacementPolicy", policies, causes);
 }
 
 /// Validates the fields that only Indexed Jobs may set, and the fields that Indexed Jobs must set.
@@ -291,13 +294,13 @@ fn check_failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
             detail,
         );
     }
-    let containers = &spec["template"]["spec"];
-    let containers = ["containers", "initContainers"].map(|list| containers[list].as_array());
+    let pod_spec = &spec["template"]["spec"];
+    let containers = ["containers", "initContainers"].map(|list| pod_spec[list].as_array());
     let containers = containers.into_iter().flatten().flatten();
     let names: BTreeSet<&str> = containers.filter_map(|c| c["name"].as_str()).collect();
     let path = format!("{path}.podFailurePolicy");
-    let rules = each(policy, &path, "rules");
-    at_most(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
+    let rules = items_with_paths(policy, &path, "rules");
+    check_count(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
     for (path, rule) in rules.into_iter().take(RULES_MAX) {
         check_failure_rule(spec, rule, &path, causes);
         if !rule["onExitCodes"].is_null() {
@@ -320,13 +323,13 @@ fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Cause
             "valid values: \"Count\", \"FailIndex\", \"FailJob\", \"Ignore\"",
         );
     }
-    one_of(rule, path, "action", &actions, causes);
+    check_one_of(rule, path, "action", &actions, causes);
     if rule["action"] == "FailIndex" && spec["backoffLimitPerIndex"].is_null() {
         let detail = "requires the backoffLimitPerIndex to be set";
         causes.invalid(format!("{path}.action"), &rule["action"], detail);
     }
-    let patterns = each(rule, path, "onPodConditions");
-    match (rule["onExitCodes"].is_null(), patterns.is_empty()) {
+    let conditions = items_with_paths(rule, path, "onPodConditions");
+    match (rule["onExitCodes"].is_null(), conditions.is_empty()) {
         (true, true) => {
             let detail = "specifying one of OnExitCodes and OnPodConditions is required";
             causes.invalid(path, rule, detail);
@@ -337,18 +340,18 @@ fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Cause
         }
         _ => {}
     }
-    at_most(
-        PATTERNS_MAX,
-        patterns.len(),
+    check_count(
+        POD_CONDITIONS_MAX,
+        conditions.len(),
         &format!("{path}.onPodConditions"),
         causes,
     );
-    for (path, pattern) in patterns {
-        if pattern["type"].as_str().is_none_or(str::is_empty) {
+    for (path, condition) in conditions {
+        if condition["type"].as_str().is_none_or(str::is_empty) {
             causes.required(format!("{path}.type"), "");
         }
-        one_of(
-            pattern,
+        check_one_of(
+            condition,
             &path,
             "status",
             &["False", "True", "Unknown"],
@@ -358,14 +361,14 @@ fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Cause
 }
 
 fn check_exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, causes: &mut Causes) {
-    one_of(codes, path, "operator", &["In", "NotIn"], causes);
+    check_one_of(codes, path, "operator", &["In", "NotIn"], causes);
     if let Some(name) = codes["containerName"].as_str()
         && !containers.contains(name)
     {
         let detail = "must be one of the container or initContainer names in the pod template";
         causes.invalid(format!("{path}.containerName"), &json!(name), detail);
     }
-    let values = each(codes, path, "values");
+    let values = items_with_paths(codes, path, "values");
     if values.is_empty() {
         causes.invalid(
             format!("{path}.values"),
@@ -373,7 +376,7 @@ fn check_exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, caus
             "at least one value is required",
         );
     }
-    at_most(
+    check_count(
         EXIT_CODES_MAX,
         values.len(),
         &format!("{path}.values"),
@@ -396,12 +399,12 @@ fn check_success_policy(spec: &Value, path: &str, causes: &mut Causes) {
         return;
     }
     let path = format!("{path}.successPolicy");
-    let rules = each(policy, &path, "rules");
+    let rules = items_with_paths(policy, &path, "rules");
     if rules.is_empty() {
         let detail = "at least one rules must be specified when the successPolicy is specified";
         causes.required(format!("{path}.rules"), detail);
     }
-    at_most(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
+    check_count(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
     let completions = spec["completions"].as_i64().unwrap_or(0);
     for (path, rule) in rules.into_iter().take(RULES_MAX) {
         let (count, indexes) = (
@@ -436,7 +439,7 @@ fn check_success_policy(spec: &Value, path: &str, causes: &mut Causes) {
                 Ok(indexes) => count_max = indexes.len() as i64,
             }
         }
-        non_negative(rule, &path, "succeededCount", causes);
+        check_non_negative(rule, &path, "succeededCount", causes);
         if count.is_some_and(|count| count > count_max) {
             let detail = format!("must be less than or equal to {count_max}");
             causes.invalid(format!("{path}.succeededCount"), &json!(count), &detail);

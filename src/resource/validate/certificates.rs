@@ -1,4 +1,5 @@
-//! Validates certificate requests and trust bundles. The PKCS #10 data in a request is left for the signer to check.
+//! Validates certificate requests and trust bundles. The PKCS #10 data in a request is not checked here; the signer
+//! checks it.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +18,9 @@ const LIFETIME_SECONDS_MIN: i64 = 600;
 
 /// Validates a `certificates.k8s.io/v1 CertificateSigningRequest`.
 pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
-    kept::required(object, causes);
+    kept::check_required(object, causes);
     let spec = &object["spec"];
-    signer(spec, "spec", causes);
+    check_signer(spec, "spec", causes);
     if let Some(request) = non_empty_str(&spec["request"]) {
         let pem = STANDARD
             .decode(request)
@@ -38,16 +39,16 @@ pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
         let detail = "may not specify a duration less than 600 seconds (10 minutes)";
         causes.invalid("spec.expirationSeconds", &spec["expirationSeconds"], detail);
     }
-    conditions(&object["status"]["conditions"], causes);
+    check_conditions(&object["status"]["conditions"], causes);
 }
 
 /// Validates a `certificates.k8s.io/v1 PodCertificateRequest`.
 pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
-    /// An hour to 91 days, as in Kubernetes.
+    /// The lifetimes that may be requested: from one hour to 91 days, as in Kubernetes.
     const LIFETIME_SECONDS: std::ops::RangeInclusive<i64> = 3_600..=7_862_400;
-    kept::required(object, causes);
+    kept::check_required(object, causes);
     let spec = &object["spec"];
-    signer(spec, "spec", causes);
+    check_signer(spec, "spec", causes);
     let lifetime = &spec["maxExpirationSeconds"];
     if lifetime
         .as_i64()
@@ -74,23 +75,23 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
 }
 
 /// Validates the `signerName` of the object at `path`.
-pub(super) fn signer(spec: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_signer(spec: &Value, path: &str, causes: &mut Causes) {
     let Some(name) = non_empty_str(&spec["signerName"]) else {
         return;
     };
     let field = format!("{path}.signerName");
-    let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.is_empty()) else {
+    let Some((domain, rest)) = name.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
         let detail =
             "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         return causes.invalid(field, &json!(name), detail);
     };
     check_name(causes, &field, domain, names::dns_subdomain);
-    for part in path.split('.') {
+    for part in rest.split('.') {
         check_name(causes, &field, part, names::dns_label);
     }
 }
 
-fn conditions(conditions: &Value, causes: &mut Causes) {
+fn check_conditions(conditions: &Value, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     let conditions = conditions.as_array().into_iter().flatten().enumerate();
     for (index, condition) in conditions {
@@ -124,10 +125,10 @@ pub(crate) fn missing_signer_warnings(object: &Value, before: Option<&Value>) ->
 
 /// Validates a `certificates.k8s.io/v1 ClusterTrustBundle`.
 pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
-    kept::required(object, causes);
-    let (spec, name) = (&object["spec"], &object["metadata"]["name"]);
-    signer(spec, "spec", causes);
-    let (name, name_value) = (name.as_str().unwrap_or_default(), name);
+    kept::check_required(object, causes);
+    let (spec, name_value) = (&object["spec"], &object["metadata"]["name"]);
+    check_signer(spec, "spec", causes);
+    let name = name_value.as_str().unwrap_or_default();
     match non_empty_str(&spec["signerName"]) {
         Some(signer) => {
             let prefix = format!("{}:", signer.replace('/', ":"));
@@ -147,20 +148,20 @@ pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
     let Some(bundle) = non_empty_str(&spec["trustBundle"]) else {
         return;
     };
-    let mut invalid =
+    let mut add_error =
         |detail: &str| causes.invalid("spec.trustBundle", &json!("<value omitted>"), detail);
     match pem_blocks(bundle, "CERTIFICATE") {
-        Err(why) => invalid(&why),
-        Ok(blocks) if blocks.is_empty() => invalid("at least one trust anchor must be provided"),
+        Err(why) => add_error(&why),
+        Ok(blocks) if blocks.is_empty() => add_error("at least one trust anchor must be provided"),
         Ok(blocks) => {
             let mut seen = BTreeSet::new();
             for (index, block) in blocks.iter().enumerate() {
                 if !is_ca_certificate(block) {
-                    invalid(&format!(
+                    add_error(&format!(
                         "entry {index} is not an X.509 certificate of an authority"
                     ));
                 } else if !seen.insert(block) {
-                    invalid(&format!("duplicate trust anchor (indices [{index}])"));
+                    add_error(&format!("duplicate trust anchor (indices [{index}])"));
                 }
             }
         }
@@ -191,21 +192,24 @@ pub(crate) fn pem_blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String>
 /// Whether the data looks like a CA certificate. This is only a rough check. The programs that use the trust bundle
 /// parse the certificate fully.
 fn is_ca_certificate(der: &[u8]) -> bool {
-    /// The object identifier of `basicConstraints`. In a CA certificate its value is a sequence that starts with
-    /// `true`.
+    /// The object identifier of the extension `basicConstraints`. In a CA certificate, the value of this extension is a
+    /// sequence that starts with `true`.
     const BASIC_CONSTRAINTS_OID: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x13];
     const DER_TRUE: [u8; 3] = [0x01, 0x01, 0xff];
-    let is_sequence = der.first() == Some(&0x30);
-    let at = der
+    const SEQUENCE: u8 = 0x30;
+    const OCTET_STRING: u8 = 0x04;
+    let is_sequence = der.first() == Some(&SEQUENCE);
+    let oid_position = der
         .windows(BASIC_CONSTRAINTS_OID.len())
         .position(|part| part == BASIC_CONSTRAINTS_OID);
-    let Some(at) = at.filter(|_| is_sequence) else {
+    let Some(oid_position) = oid_position.filter(|_| is_sequence) else {
         return false;
     };
-    let value = &der[at + BASIC_CONSTRAINTS_OID.len()..];
+    let value = &der[oid_position + BASIC_CONSTRAINTS_OID.len()..];
     // Skip the optional `critical` flag, which comes before the value.
     let value = value.strip_prefix(&DER_TRUE).unwrap_or(value);
-    matches!(value, [0x04, _, 0x30, _, rest @ ..] if rest.starts_with(&DER_TRUE))
+    // In DER, each type byte is followed by a length.
+    matches!(value, [OCTET_STRING, _, SEQUENCE, _, rest @ ..] if rest.starts_with(&DER_TRUE))
 }
 
 #[cfg(test)]
@@ -214,7 +218,7 @@ mod tests {
 
     /// Generated with `openssl req -x509 -newkey ed25519 -nodes -keyout /dev/null -subj /CN=a -days 36500`. For `LEAF`,
     /// `-addext basicConstraints=CA:FALSE` was added.
-    const AUTHORITY: &str = include_str!("testdata/authority.pem");
+    const CA_CERTIFICATE: &str = include_str!("testdata/authority.pem");
     const LEAF: &str = include_str!("testdata/leaf.pem");
 
     fn invalid_fields(name: &str, signer: &str, bundle: &str) -> Vec<String> {
@@ -229,9 +233,9 @@ mod tests {
 
     #[test]
     fn a_bundle_must_contain_ca_certificates_and_be_named_after_its_signer() {
-        assert_eq!(invalid_fields("a", "", AUTHORITY), [""; 0]);
+        assert_eq!(invalid_fields("a", "", CA_CERTIFICATE), [""; 0]);
         assert_eq!(
-            invalid_fields("example.com:a:b", "example.com/a", AUTHORITY),
+            invalid_fields("example.com:a:b", "example.com/a", CA_CERTIFICATE),
             [""; 0]
         );
         for (name, signer) in [
@@ -239,11 +243,14 @@ mod tests {
             ("b", "example.com/a"),
             ("example.com:b", "example.com/a"),
         ] {
-            assert_eq!(invalid_fields(name, signer, AUTHORITY), ["metadata.name"]);
+            assert_eq!(
+                invalid_fields(name, signer, CA_CERTIFICATE),
+                ["metadata.name"]
+            );
         }
-        let twice = format!("{AUTHORITY}{AUTHORITY}");
-        let key = AUTHORITY.replace("CERTIFICATE", "PRIVATE KEY");
-        for bundle in [LEAF, "hello", &twice, &key] {
+        let duplicated = format!("{CA_CERTIFICATE}{CA_CERTIFICATE}");
+        let key = CA_CERTIFICATE.replace("CERTIFICATE", "PRIVATE KEY");
+        for bundle in [LEAF, "hello", &duplicated, &key] {
             assert_eq!(
                 invalid_fields("a", "", bundle),
                 ["spec.trustBundle"],
@@ -260,7 +267,7 @@ mod tests {
                 .map(|kind| json!({"type": kind, "status": "True"}))
                 .collect();
             let mut causes = Causes::default();
-            conditions(&all, &mut causes);
+            check_conditions(&all, &mut causes);
             causes.iter().count()
         };
         assert_eq!(error_count(&["Approved", "Failed"]), 0);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use crate::resource::account_token::{ACCOUNT_NAME, TOKEN_SECRET};
+use crate::resource::account_token::{ACCOUNT_NAME_ANNOTATION, TOKEN_SECRET_TYPE};
 use crate::resource::request::names;
 
 /// Maximum total size of the values in a ConfigMap or Secret, after base64 decoding, as in Kubernetes.
@@ -34,15 +34,22 @@ pub(crate) fn secret(object: &Value, causes: &mut Causes) {
     if bytes > DATA_BYTES_MAX {
         causes.too_long("data", DATA_BYTES_MAX);
     }
-    let kind = object["type"].as_str().unwrap_or_default();
-    for key in required_keys(kind) {
+    let secret_type = object["type"].as_str().unwrap_or_default();
+    for key in required_keys(secret_type) {
         if object["data"][*key].is_null() {
             causes.required(format!("data[{key}]"), "");
         }
     }
     let annotations = &object["metadata"]["annotations"];
-    if kind == TOKEN_SECRET && annotations[ACCOUNT_NAME].as_str().is_none_or(str::is_empty) {
-        causes.required(format!("metadata.annotations[{ACCOUNT_NAME}]"), "");
+    if secret_type == TOKEN_SECRET_TYPE
+        && annotations[ACCOUNT_NAME_ANNOTATION]
+            .as_str()
+            .is_none_or(str::is_empty)
+    {
+        causes.required(
+            format!("metadata.annotations[{ACCOUNT_NAME_ANNOTATION}]"),
+            "",
+        );
     }
 }
 
@@ -70,17 +77,17 @@ fn decoded_bytes(base64: &str) -> usize {
     digits * 3 / 4
 }
 
-/// Checks the keys, and returns the total size of the values.
+/// Checks the keys of the map `object[field]`, and returns the total size of its values in bytes.
 fn check_entries(
     object: &Value,
     field: &str,
-    size: fn(&str) -> usize,
+    value_bytes: fn(&str) -> usize,
     causes: &mut Causes,
 ) -> usize {
     let entries = object[field].as_object().into_iter().flatten();
     let mut bytes = 0;
     for (key, value) in entries {
-        bytes += value.as_str().map_or(0, size);
+        bytes += value.as_str().map_or(0, value_bytes);
         if let Some(error) = names::config_key(key) {
             causes.invalid(format!("{field}[{key}]"), &json!(key), &error);
         }
@@ -134,7 +141,7 @@ mod tests {
     use super::*;
     use crate::resource::validate::Check;
 
-    fn fields(check: Check, object: &Value) -> Vec<String> {
+    fn invalid_fields(check: Check, object: &Value) -> Vec<String> {
         let mut causes = Causes::default();
         check(object, &mut causes);
         causes.iter().map(|cause| cause.field.clone()).collect()
@@ -142,7 +149,7 @@ mod tests {
 
     #[test]
     fn each_error_names_the_invalid_field() {
-        let big = "x".repeat(DATA_BYTES_MAX + 1);
+        let oversized_text = "x".repeat(DATA_BYTES_MAX + 1);
         let table: [(Check, Value, &[&str]); 8] = [
             (
                 config_map,
@@ -155,7 +162,11 @@ mod tests {
                 json!({"data": {"a": ""}, "binaryData": {"a": ""}}),
                 &["binaryData[a]"],
             ),
-            (config_map, json!({"data": {"a": big}}), &["data"]),
+            (
+                config_map,
+                json!({"data": {"a": oversized_text}}),
+                &["data"],
+            ),
             (
                 secret,
                 json!({"type": "kubernetes.io/tls", "data": {"tls.crt": ""}}),
@@ -163,7 +174,7 @@ mod tests {
             ),
             (
                 secret,
-                json!({"type": TOKEN_SECRET}),
+                json!({"type": TOKEN_SECRET_TYPE}),
                 &["metadata.annotations[kubernetes.io/service-account.name]"],
             ),
             (
@@ -174,7 +185,7 @@ mod tests {
             (lease, json!({}), &[]),
         ];
         for (check, object, expected) in table {
-            assert_eq!(fields(check, &object), expected);
+            assert_eq!(invalid_fields(check, &object), expected);
         }
     }
 
@@ -187,11 +198,14 @@ mod tests {
             assert_eq!(decoded_bytes(&encoded(bytes)), bytes);
         }
         let (at_limit, too_long) = (encoded(DATA_BYTES_MAX), encoded(DATA_BYTES_MAX + 1));
-        assert!(fields(secret, &json!({"data": {"a": at_limit}})).is_empty());
-        assert!(fields(config_map, &json!({"binaryData": {"a": at_limit}})).is_empty());
-        assert_eq!(fields(secret, &json!({"data": {"a": too_long}})), ["data"]);
+        assert!(invalid_fields(secret, &json!({"data": {"a": at_limit}})).is_empty());
+        assert!(invalid_fields(config_map, &json!({"binaryData": {"a": at_limit}})).is_empty());
+        assert_eq!(
+            invalid_fields(secret, &json!({"data": {"a": too_long}})),
+            ["data"]
+        );
         let both = json!({"data": {"b": "x"}, "binaryData": {"a": at_limit}});
-        assert_eq!(fields(config_map, &both), ["data"]);
+        assert_eq!(invalid_fields(config_map, &both), ["data"]);
     }
 
     #[test]

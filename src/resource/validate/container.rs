@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::{each, one_of};
-use super::{Causes, check_name, non_negative};
+use super::fields::{check_one_of, items_with_paths};
+use super::{Causes, check_name, check_non_negative};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
 /// The names of a pod's volumes.
-pub(super) type Volumes = BTreeSet<String>;
+pub(super) type VolumeNames = BTreeSet<String>;
 
-/// Longest path that Linux accepts, bytes, including the final zero (`PATH_MAX`).
+/// The longest file path that Linux accepts (`PATH_MAX`), in bytes. The terminating zero byte counts too.
 const PATH_BYTES_MAX: usize = 4_096;
 
 /// Fields that the downward API offers as environment variables.
-const FIELD_PATHS: [&str; 9] = [
+const DOWNWARD_FIELDS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
@@ -29,7 +29,12 @@ const FIELD_PATHS: [&str; 9] = [
 ];
 
 /// Validates the `Container` at `path`. The caller checks the container's name, which must be unique in the pod.
-pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
+pub(super) fn check_container(
+    container: &Value,
+    path: &str,
+    volumes: &VolumeNames,
+    causes: &mut Causes,
+) {
     let image = container["image"].as_str().unwrap_or_default();
     if image.is_empty() {
         causes.required(format!("{path}.image"), "");
@@ -37,7 +42,7 @@ pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes
         let detail = "must not have leading or trailing whitespace";
         causes.invalid(format!("{path}.image"), &json!(image), detail);
     }
-    one_of(
+    check_one_of(
         container,
         path,
         "imagePullPolicy",
@@ -45,7 +50,7 @@ pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes
         causes,
     );
     let policies = ["File", "FallbackToLogsOnError"];
-    one_of(
+    check_one_of(
         container,
         path,
         "terminationMessagePolicy",
@@ -58,7 +63,7 @@ pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes
     check_ports(container, path, causes);
     check_env(container, path, causes);
     check_mounts(container, path, volumes, causes);
-    resources(
+    check_resources(
         &container["resources"],
         &format!("{path}.resources"),
         causes,
@@ -79,7 +84,7 @@ pub(super) fn check_path_length(object: &Value, path: &str, field: &str, causes:
 
 fn check_ports(container: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
-    for (path, port) in each(container, path, "ports") {
+    for (path, port) in items_with_paths(container, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
             check_name(causes, format!("{path}.name"), name, names::port_name);
@@ -93,14 +98,14 @@ fn check_ports(container: &Value, path: &str, causes: &mut Causes) {
         for field in ["containerPort", "hostPort"] {
             let is_unset = field == "hostPort" && port[field] == 0;
             if !is_unset {
-                port_number(&port[field], &format!("{path}.{field}"), causes);
+                check_port_number(&port[field], &format!("{path}.{field}"), causes);
             }
         }
-        one_of(port, &path, "protocol", &["TCP", "UDP", "SCTP"], causes);
+        check_one_of(port, &path, "protocol", &["TCP", "UDP", "SCTP"], causes);
     }
 }
 
-pub(super) fn port_number(value: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_port_number(value: &Value, path: &str, causes: &mut Causes) {
     if value
         .as_i64()
         .is_some_and(|port| !(1..=65_535).contains(&port))
@@ -109,14 +114,14 @@ pub(super) fn port_number(value: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Two ports of a pod must not use the same host port.
-pub(super) fn host_ports(
+/// Checks that no two ports of a pod use the same host port. `seen` has the host ports of the previous containers.
+pub(super) fn check_host_ports(
     container: &Value,
     path: &str,
     seen: &mut BTreeSet<String>,
     causes: &mut Causes,
 ) {
-    for (path, port) in each(container, path, "ports") {
+    for (path, port) in items_with_paths(container, path, "ports") {
         let number = port["hostPort"].as_i64().unwrap_or(0);
         let text = |field: &str| port[field].as_str().unwrap_or_default();
         let key = format!("{}/{}/{number}", text("protocol"), text("hostIP"));
@@ -126,9 +131,9 @@ pub(super) fn host_ports(
     }
 }
 
-/// On the host's network, a container's port must equal its host port.
+/// Checks a container of a pod with `hostNetwork`: each `containerPort` must equal its `hostPort`.
 pub(super) fn check_host_network_ports(container: &Value, path: &str, causes: &mut Causes) {
-    for (path, port) in each(container, path, "ports") {
+    for (path, port) in items_with_paths(container, path, "ports") {
         if port["hostPort"] != port["containerPort"] {
             let detail = "must match `hostPort` when `hostNetwork` is true";
             causes.invalid(
@@ -141,7 +146,7 @@ pub(super) fn check_host_network_ports(container: &Value, path: &str, causes: &m
 }
 
 fn check_env(container: &Value, path: &str, causes: &mut Causes) {
-    for (path, variable) in each(container, path, "env") {
+    for (path, variable) in items_with_paths(container, path, "env") {
         let name = variable["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
@@ -163,17 +168,17 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
             check_value_from(source, &path, causes);
         }
     }
-    for (path, source) in each(container, path, "envFrom") {
+    for (path, source) in items_with_paths(container, path, "envFrom") {
         let prefix = source["prefix"].as_str().unwrap_or_default();
         if !prefix.is_empty() {
             check_name(causes, format!("{path}.prefix"), prefix, names::env_name);
         }
         let kinds = ["configMapRef", "secretRef"].map(|kind| (kind, &source[kind]));
-        let given: Vec<_> = kinds
+        let references: Vec<_> = kinds
             .iter()
             .filter(|(_, source)| !source.is_null())
             .collect();
-        match given.as_slice() {
+        match references.as_slice() {
             [(kind, reference)] => {
                 require_text(reference, &format!("{path}.{kind}"), "name", causes);
             }
@@ -192,8 +197,8 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes: &mut Causes) {
-    let mut given = source.iter();
-    let (Some((kind, reference)), None) = (given.next(), given.next()) else {
+    let mut members = source.iter();
+    let (Some((kind, reference)), None) = (members.next(), members.next()) else {
         let detail = if source.is_empty() {
             "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
         } else {
@@ -215,8 +220,8 @@ fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes:
                 .any(|start| field.starts_with(start) && field.ends_with("']"));
             if field.is_empty() {
                 causes.required(format!("{path}.fieldPath"), "");
-            } else if !is_map_entry && !FIELD_PATHS.contains(&field) {
-                causes.not_supported(format!("{path}.fieldPath"), &json!(field), &FIELD_PATHS);
+            } else if !is_map_entry && !DOWNWARD_FIELDS.contains(&field) {
+                causes.not_supported(format!("{path}.fieldPath"), &json!(field), &DOWNWARD_FIELDS);
             }
         }
         "resourceFieldRef" => require_text(reference, &path, "resource", causes),
@@ -231,25 +236,25 @@ fn require_text(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     }
 }
 
-fn check_mounts(container: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
+fn check_mounts(container: &Value, path: &str, volumes: &VolumeNames, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
-    for (path, mount) in each(container, path, "volumeMounts") {
+    for (path, mount) in items_with_paths(container, path, "volumeMounts") {
         let name = mount["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
         } else if !volumes.contains(name) {
             causes.not_found(format!("{path}.name"), &json!(name));
         }
-        let target = mount["mountPath"].as_str().unwrap_or_default();
-        if target.is_empty() {
+        let mount_path = mount["mountPath"].as_str().unwrap_or_default();
+        if mount_path.is_empty() {
             causes.required(format!("{path}.mountPath"), "");
-        } else if !seen.insert(target) {
+        } else if !seen.insert(mount_path) {
             let detail = "must be unique";
-            causes.invalid(format!("{path}.mountPath"), &json!(target), detail);
-        } else if is_root(target) {
-            // Kubernetes leaves it to the container runtime to refuse this.
+            causes.invalid(format!("{path}.mountPath"), &json!(mount_path), detail);
+        } else if is_root(mount_path) {
+            // In Kubernetes, the container runtime refuses such a mount, not the API server.
             let detail = "must not be the container's root directory";
-            causes.invalid(format!("{path}.mountPath"), &json!(target), detail);
+            causes.invalid(format!("{path}.mountPath"), &json!(mount_path), detail);
         }
         for field in ["mountPath", "subPath"] {
             check_path_length(mount, &path, field, causes);
@@ -276,7 +281,7 @@ fn is_root(path: &str) -> bool {
 }
 
 /// Validates the `ResourceRequirements` of a container or a pod at `path`.
-pub(super) fn resources(resources: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_resources(resources: &Value, path: &str, causes: &mut Causes) {
     for field in ["limits", "requests"] {
         for (name, text) in resources[field].as_object().into_iter().flatten() {
             let path = format!("{path}.{field}[{name}]");
@@ -309,10 +314,10 @@ fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
     }
     let path = format!("{path}.{name}");
     let handlers = ["exec", "httpGet", "tcpSocket", "grpc"];
-    let given = handlers
+    let present_handlers = handlers
         .iter()
         .filter(|handler| !probe[**handler].is_null());
-    match given.count() {
+    match present_handlers.count() {
         1 => {}
         0 => causes.required(path.clone(), "must specify a handler type"),
         _ => causes.forbidden(path.clone(), "may not specify more than 1 handler type"),
@@ -324,7 +329,7 @@ fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
         "successThreshold",
         "failureThreshold",
     ] {
-        non_negative(probe, &path, field, causes);
+        check_non_negative(probe, &path, field, causes);
     }
     if name != "readinessProbe"
         && probe["successThreshold"]
@@ -357,15 +362,15 @@ fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
     if port.is_null() {
         causes.required(path, "");
     } else {
-        port_number_or_name(port, &path, causes);
+        check_port_number_or_name(port, &path, causes);
     }
 }
 
 /// Validates a reference to a container port, which is either a port number or a port name.
-pub(super) fn port_number_or_name(port: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_port_number_or_name(port: &Value, path: &str, causes: &mut Causes) {
     match port {
         Value::String(name) => check_name(causes, path, name, names::port_name),
-        number => port_number(number, path, causes),
+        number => check_port_number(number, path, causes),
     }
 }
 
@@ -374,18 +379,18 @@ mod tests {
     use super::*;
 
     /// Sets the field `member` of a valid container to `value`, and returns the validation errors.
-    fn causes(member: &str, value: Value) -> String {
+    fn errors_with(member: &str, value: Value) -> String {
         let mut object = json!({"name": "c", "image": "i"});
         object[member] = value;
         let mut causes = Causes::default();
-        container(&object, "c", &BTreeSet::from(["v".to_owned()]), &mut causes);
+        check_container(&object, "c", &BTreeSet::from(["v".to_owned()]), &mut causes);
         causes.to_string()
     }
 
-    fn check(table: &[(&str, Value, &str)]) {
+    fn assert_errors(table: &[(&str, Value, &str)]) {
         for (member, value, expected) in table {
             assert_eq!(
-                causes(member, value.clone()),
+                errors_with(member, value.clone()),
                 *expected,
                 "{member}: {value}"
             );
@@ -394,7 +399,7 @@ mod tests {
 
     #[test]
     fn images_and_ports_are_validated() {
-        check(&[
+        assert_errors(&[
             ("image", json!(""), "c.image: Required value"),
             (
                 "image",
@@ -432,7 +437,7 @@ mod tests {
 
     #[test]
     fn environment_variables_are_validated() {
-        check(&[
+        assert_errors(&[
             (
                 "env",
                 json!([{"value": "x"}]),
@@ -473,7 +478,7 @@ mod tests {
 
     #[test]
     fn probes_are_validated() {
-        check(&[
+        assert_errors(&[
             (
                 "livenessProbe",
                 json!({}),
@@ -504,23 +509,24 @@ mod tests {
 
     #[test]
     fn paths_longer_than_the_linux_limit_are_refused() {
-        let long = "/a".repeat(PATH_BYTES_MAX / 2);
-        let refusal = |field: &str| format!("c.{field}: Too long: may not be more than 4095 bytes");
+        let long_path = "/a".repeat(PATH_BYTES_MAX / 2);
+        let too_long_error =
+            |field: &str| format!("c.{field}: Too long: may not be more than 4095 bytes");
         for field in ["terminationMessagePath", "workingDir"] {
-            assert_eq!(causes(field, json!(long)), refusal(field));
-            assert_eq!(causes(field, json!(long[1..])), "");
+            assert_eq!(errors_with(field, json!(long_path)), too_long_error(field));
+            assert_eq!(errors_with(field, json!(long_path[1..])), "");
         }
-        let mount = json!([{"name": "v", "mountPath": long, "subPath": long[1..]}]);
-        let found = causes("volumeMounts", mount);
-        assert_eq!(found, refusal("volumeMounts[0].mountPath"));
-        let mount = json!([{"name": "v", "mountPath": "/a", "subPath": format!("b{long}")}]);
-        let found = causes("volumeMounts", mount);
-        assert_eq!(found, refusal("volumeMounts[0].subPath"));
+        let mount = json!([{"name": "v", "mountPath": long_path, "subPath": long_path[1..]}]);
+        let errors = errors_with("volumeMounts", mount);
+        assert_eq!(errors, too_long_error("volumeMounts[0].mountPath"));
+        let mount = json!([{"name": "v", "mountPath": "/a", "subPath": format!("b{long_path}")}]);
+        let errors = errors_with("volumeMounts", mount);
+        assert_eq!(errors, too_long_error("volumeMounts[0].subPath"));
     }
 
     #[test]
     fn mounts_and_resources_are_validated() {
-        check(&[
+        assert_errors(&[
             (
                 "volumeMounts",
                 json!([{"name": "v", "mountPath": "/a"}, {"name": "w", "mountPath": "/b"}]),
@@ -557,7 +563,7 @@ mod tests {
                 "",
             ),
         ]);
-        let bad_quantity = causes("resources", json!({"limits": {"cpu": "much"}}));
+        let bad_quantity = errors_with("resources", json!({"limits": {"cpu": "much"}}));
         assert!(bad_quantity.starts_with(
             "c.resources.limits[cpu]: Invalid value: \"much\": quantities must match"
         ));

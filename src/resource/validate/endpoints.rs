@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::container::port_number;
-use super::fields::{each, one_of};
-use super::{Causes, address, at_most, check_name};
+use super::container::check_port_number;
+use super::fields::{check_one_of, items_with_paths};
+use super::{Causes, address, check_count, check_name};
 use crate::resource::request::names;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 
@@ -18,14 +18,17 @@ const PORTS_OR_ADDRESSES_MAX: usize = 100;
 
 /// Validates a `v1 Endpoints` object.
 pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
-    const LISTS: [&str; 2] = ["addresses", "notReadyAddresses"];
-    for (path, subset) in each(object, "", "subsets") {
-        if !LISTS.iter().any(|list| is_non_empty_list(&subset[*list])) {
+    const ADDRESS_LISTS: [&str; 2] = ["addresses", "notReadyAddresses"];
+    for (path, subset) in items_with_paths(object, "", "subsets") {
+        if !ADDRESS_LISTS
+            .iter()
+            .any(|list| is_non_empty_list(&subset[*list]))
+        {
             causes.required(&path, "must specify `addresses` or `notReadyAddresses`");
         }
-        for list in LISTS {
-            for (path, entry) in each(subset, &path, list) {
-                address::destination(&entry["ip"], &format!("{path}.ip"), causes);
+        for list in ADDRESS_LISTS {
+            for (path, entry) in items_with_paths(subset, &path, list) {
+                address::check_destination(&entry["ip"], &format!("{path}.ip"), causes);
                 check_hostname(entry, &path, causes);
             }
         }
@@ -35,20 +38,20 @@ pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
 
 /// Validates a `discovery.k8s.io/v1 EndpointSlice`.
 pub(crate) fn slice(object: &Value, causes: &mut Causes) {
-    const TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
+    const ADDRESS_TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
     match non_empty_str(&object["addressType"]) {
         None => causes.required("addressType", ""),
-        Some(_) => one_of(object, "", "addressType", &TYPES, causes),
+        Some(_) => check_one_of(object, "", "addressType", &ADDRESS_TYPES, causes),
     }
-    let endpoints = each(object, "", "endpoints");
-    at_most(ENDPOINTS_MAX, endpoints.len(), "endpoints", causes);
+    let endpoints = items_with_paths(object, "", "endpoints");
+    check_count(ENDPOINTS_MAX, endpoints.len(), "endpoints", causes);
     for (path, endpoint) in endpoints.iter().take(ENDPOINTS_MAX) {
-        let addresses = each(endpoint, path, "addresses");
+        let addresses = items_with_paths(endpoint, path, "addresses");
         if addresses.is_empty() {
             let detail = "must contain at least 1 address";
             causes.required(format!("{path}.addresses"), detail);
         }
-        at_most(
+        check_count(
             PORTS_OR_ADDRESSES_MAX,
             addresses.len(),
             &format!("{path}.addresses"),
@@ -59,8 +62,8 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
         }
         check_hostname(endpoint, path, causes);
     }
-    let count = object["ports"].as_array().map_or(0, Vec::len);
-    at_most(PORTS_OR_ADDRESSES_MAX, count, "ports", causes);
+    let port_count = object["ports"].as_array().map_or(0, Vec::len);
+    check_count(PORTS_OR_ADDRESSES_MAX, port_count, "ports", causes);
     check_ports(object, "", causes);
 }
 
@@ -71,13 +74,13 @@ pub(crate) fn slice_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-fn check_address(kind: &Value, address: &Value, path: &str, causes: &mut Causes) {
+fn check_address(address_type: &Value, address: &Value, path: &str, causes: &mut Causes) {
     let text = address.as_str().unwrap_or_default();
     let is_ipv6 = text.contains(':');
-    match kind.as_str() {
+    match address_type.as_str() {
         Some("IPv4") if is_ipv6 => causes.invalid(path, address, "must be an IPv4 address"),
         Some("IPv6") if !is_ipv6 => causes.invalid(path, address, "must be an IPv6 address"),
-        Some("IPv4" | "IPv6") => address::destination(address, path, causes),
+        Some("IPv4" | "IPv6") => address::check_destination(address, path, causes),
         Some("FQDN") => check_name(causes, path, text, names::dns_subdomain),
         _ => {}
     }
@@ -91,7 +94,7 @@ fn check_hostname(object: &Value, path: &str, causes: &mut Causes) {
 
 fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
-    for (path, port) in each(object, path, "ports") {
+    for (path, port) in items_with_paths(object, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
             check_name(causes, format!("{path}.name"), name, names::dns_label);
@@ -99,8 +102,8 @@ fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
         if !seen.insert(name) {
             causes.duplicate(format!("{path}.name"), &json!(name));
         }
-        port_number(&port["port"], &format!("{path}.port"), causes);
-        one_of(port, &path, "protocol", &PROTOCOLS, causes);
+        check_port_number(&port["port"], &format!("{path}.port"), causes);
+        check_one_of(port, &path, "protocol", &PROTOCOLS, causes);
         if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");
             check_name(causes, path, protocol, names::qualified);

@@ -8,7 +8,7 @@ use crate::resource::request::names;
 use crate::resource::schema::json::non_empty_str;
 
 /// The size limits for text fields in `events.k8s.io`, in bytes.
-const BYTES_MAX: [(&str, usize); 4] = [
+const FIELD_BYTES_MAX: [(&str, usize); 4] = [
     ("reportingInstance", 128),
     ("action", 128),
     ("reason", 128),
@@ -34,8 +34,8 @@ const IMMUTABLE_FIELDS: [&str; 13] = [
 /// Validates an Event of either API group, in the form in which it is stored.
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
     let involved_namespace = &object["involvedObject"]["namespace"];
-    let is_unset = involved_namespace.as_str().is_none_or(str::is_empty);
-    if !is_unset && *involved_namespace != object["metadata"]["namespace"] {
+    let has_namespace = non_empty_str(involved_namespace).is_some();
+    if has_namespace && *involved_namespace != object["metadata"]["namespace"] {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", involved_namespace, detail);
     }
@@ -60,7 +60,7 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
         None => causes.required("reportingController", ""),
         Some(name) => check_name(causes, "reportingController", name, names::qualified),
     }
-    for (field, bytes_max) in BYTES_MAX {
+    for (field, bytes_max) in FIELD_BYTES_MAX {
         if object[field].as_str().map_or(0, str::len) > bytes_max {
             causes.too_long(field, bytes_max);
         }
@@ -80,8 +80,9 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
         causes.invalid("source", &object["source"], "needs to be unset");
     }
     let namespace = object["metadata"]["namespace"].as_str();
-    let is_default_namespace = matches!(namespace, Some("default" | "kube-system"));
-    if non_empty_str(&object["involvedObject"]["namespace"]).is_none() && !is_default_namespace {
+    // An Event about an object without a namespace must be in one of these two namespaces.
+    let allows_cluster_events = matches!(namespace, Some("default" | "kube-system"));
+    if non_empty_str(&object["involvedObject"]["namespace"]).is_none() && !allows_cluster_events {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", &json!(""), detail);
     }
@@ -90,7 +91,7 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
 
 /// Validates an update of an Event through `events.k8s.io`.
 pub(crate) fn check_update(new: &Value, current: &Value, causes: &mut Causes) {
-    kept::immutable(new, current, &IMMUTABLE_FIELDS, causes);
+    kept::check_immutable(new, current, &IMMUTABLE_FIELDS, causes);
     if new["series"] != current["series"] {
         check_series(&new["series"], causes);
     }
@@ -126,18 +127,19 @@ mod tests {
             invalid_fields(check, &other_namespace),
             ["involvedObject.namespace"]
         );
-        let odd = json!({"metadata": {"namespace": "a"}, "involvedObject": {}, "type": "Odd"});
-        assert_eq!(invalid_fields(check, &odd), [""; 0]);
+        let unknown_type =
+            json!({"metadata": {"namespace": "a"}, "involvedObject": {}, "type": "Odd"});
+        assert_eq!(invalid_fields(check, &unknown_type), [""; 0]);
     }
 
     #[test]
     fn the_group_events_k8s_io_validates_events_strictly() {
-        let valid = json!({
+        let valid_event = json!({
             "metadata": {"namespace": "a"}, "involvedObject": {"namespace": "a"}, "eventTime": "2026-01-01T00:00:00.000000Z",
             "reportingComponent": "example.com/x", "reportingInstance": "x-1", "action": "Do", "reason": "Test", "type": "Normal",
         });
-        assert_eq!(invalid_fields(check_create, &valid), [""; 0]);
-        let changes = [
+        assert_eq!(invalid_fields(check_create, &valid_event), [""; 0]);
+        let invalid_changes = [
             ("eventTime", Value::Null, "eventTime"),
             ("reportingComponent", json!("a b"), "reportingController"),
             ("action", json!("x".repeat(129)), "action"),
@@ -146,16 +148,17 @@ mod tests {
             ("involvedObject", json!({}), "involvedObject.namespace"),
             ("series", json!({"count": 2}), "series.lastObservedTime"),
         ];
-        for (field, value, expected_field) in changes {
-            let mut object = valid.clone();
+        for (field, value, expected_field) in invalid_changes {
+            let mut object = valid_event.clone();
             object[field] = value;
             assert_eq!(invalid_fields(check_create, &object), [expected_field]);
         }
         let mut causes = Causes::default();
-        let mut updated = valid.clone();
-        updated["message"] = json!("another story");
-        updated["series"] = json!({"count": 1, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
-        check_update(&updated, &valid, &mut causes);
+        let mut updated_event = valid_event.clone();
+        updated_event["message"] = json!("another story");
+        updated_event["series"] =
+            json!({"count": 1, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
+        check_update(&updated_event, &valid_event, &mut causes);
         let error_fields: Vec<&str> = causes.iter().map(|cause| cause.field.as_str()).collect();
         assert_eq!(error_fields, ["message", "series.count"]);
     }

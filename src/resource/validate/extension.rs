@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::container::port_number;
+use super::container::check_port_number;
 use super::{Causes, check_name};
 use crate::resource::discovery::extensions::is_built_in;
 use crate::resource::outside::decode_base64;
@@ -11,24 +11,30 @@ use crate::resource::schema::json::non_empty_str;
 
 const PEM_HEADER: &str = "-----BEGIN CERTIFICATE-----";
 
+/// Validates an `apiregistration.k8s.io/v1 APIService`.
 pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    let text = |field: &str| spec[field].as_str().unwrap_or_default();
-    let expected_name = format!("{}.{}", text("version"), text("group"));
+    let spec_text = |field: &str| spec[field].as_str().unwrap_or_default();
+    let expected_name = format!("{}.{}", spec_text("version"), spec_text("group"));
     if object["metadata"]["name"] != expected_name {
         let detail = format!("must be `spec.version+\".\"+spec.group`: {expected_name:?}");
         causes.invalid("metadata.name", &object["metadata"]["name"], &detail);
     }
     // Only the core API, version `v1`, has no group.
-    if text("group").is_empty() && text("version") != "v1" {
+    if spec_text("group").is_empty() && spec_text("version") != "v1" {
         causes.required("spec.group", "");
-    } else if !text("group").is_empty() {
-        check_name(causes, "spec.group", text("group"), names::dns_subdomain);
+    } else if !spec_text("group").is_empty() {
+        check_name(
+            causes,
+            "spec.group",
+            spec_text("group"),
+            names::dns_subdomain,
+        );
     }
     check_name(
         causes,
         "spec.version",
-        text("version"),
+        spec_text("version"),
         names::dns_1035_label,
     );
     for (field, max) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
@@ -56,7 +62,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
             causes.required(format!("spec.service.{field}"), "");
         }
     }
-    port_number(&service["port"], "spec.service.port", causes);
+    check_port_number(&service["port"], "spec.service.port", causes);
     if has_ca_bundle && skips_tls_verify {
         let detail = "may not be true if caBundle is present";
         causes.invalid("spec.insecureSkipTLSVerify", &json!(true), detail);
@@ -94,9 +100,9 @@ mod tests {
             );
             causes.to_string()
         };
-        let valid = json!({"group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
+        let valid_spec = json!({"group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
             "service": {"namespace": "a", "name": "b", "port": 443}, "insecureSkipTLSVerify": true});
-        assert_eq!(errors_of(valid.clone()), "");
+        assert_eq!(errors_of(valid_spec.clone()), "");
         for (field, value, expected) in [
             (
                 "version",
@@ -119,7 +125,7 @@ mod tests {
                 "[spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present, spec.caBundle: ",
             ),
         ] {
-            let mut spec = valid.clone();
+            let mut spec = valid_spec.clone();
             spec[field] = value;
             let errors = errors_of(spec);
             assert!(errors.starts_with(expected), "{field}: {errors}");

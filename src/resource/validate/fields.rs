@@ -1,11 +1,15 @@
-//! Helpers for the rules of all kinds: iterate over a list field, and check an enum field.
+//! Helpers that the validation of all kinds uses. One iterates over a list field, and one checks an enum field.
 
 use serde_json::Value;
 
 use super::Causes;
 
 /// Returns the items of the list `object[field]`, each with its path for error messages, such as `spec.rules[0]`.
-pub(super) fn each<'a>(object: &'a Value, path: &str, field: &str) -> Vec<(String, &'a Value)> {
+pub(super) fn items_with_paths<'a>(
+    object: &'a Value,
+    path: &str,
+    field: &str,
+) -> Vec<(String, &'a Value)> {
     let items = object[field].as_array().into_iter().flatten().enumerate();
     let path = field_path(path, field);
     items
@@ -20,7 +24,7 @@ fn field_path(path: &str, field: &str) -> String {
 }
 
 /// Adds an error if `object[field]` is set and its value is not in `allowed`.
-pub(super) fn one_of(
+pub(super) fn check_one_of(
     object: &Value,
     path: &str,
     field: &str,

@@ -1,18 +1,18 @@
-//! Rules for FlowSchemas and PriorityLevelConfigurations.
+//! Validates FlowSchemas and PriorityLevelConfigurations.
 
 use std::ops::RangeInclusive;
 
 use serde_json::Value;
 
-use super::fields::{each, one_of};
+use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, kept};
 use crate::resource::schema::json::is_non_empty_list;
 
-const NUMBER_MAX: i64 = i32::MAX as i64;
+const INT32_MAX: i64 = i32::MAX as i64;
 /// The maximum number of queues of a priority level, as in Kubernetes.
 const QUEUES_MAX: i64 = 10_000_000;
-/// Each flow of requests may use `handSize` queues, which are chosen by the flow's hash. That choice may need at most
-/// this many bits of the hash, as in Kubernetes.
+/// The maximum number of hash bits for choosing the queues of one flow of requests, as in Kubernetes. A flow uses
+/// `handSize` queues, and choosing each of them takes log2(`queues`) bits of the flow's hash.
 const HAND_BITS_MAX: f64 = 60.0;
 const VERBS: [&str; 10] = [
     "*",
@@ -27,15 +27,15 @@ const VERBS: [&str; 10] = [
     "watch",
 ];
 
-/// `flowcontrol.apiserver.k8s.io/v1 FlowSchema`.
+/// Validates a `flowcontrol.apiserver.k8s.io/v1 FlowSchema`.
 pub(crate) fn flow_schema(object: &Value, causes: &mut Causes) {
-    kept::required(object, causes);
+    kept::check_required(object, causes);
     let spec = &object["spec"];
     check_range(spec, "spec", "matchingPrecedence", 1..=10_000, causes);
     let (method, methods) = (&spec["distinguisherMethod"], ["ByNamespace", "ByUser"]);
-    one_of(method, "spec.distinguisherMethod", "type", &methods, causes);
-    for (path, rule) in each(spec, "spec", "rules") {
-        for (path, subject) in each(rule, &path, "subjects") {
+    check_one_of(method, "spec.distinguisherMethod", "type", &methods, causes);
+    for (path, rule) in items_with_paths(spec, "spec", "rules") {
+        for (path, subject) in items_with_paths(rule, &path, "subjects") {
             let kinds = [
                 ("Group", "group"),
                 ("ServiceAccount", "serviceAccount"),
@@ -43,13 +43,14 @@ pub(crate) fn flow_schema(object: &Value, causes: &mut Causes) {
             ];
             check_union(subject, &path, "kind", &kinds, causes);
         }
-        for (path, rule) in each(rule, &path, "resourceRules") {
-            for (path, verb) in each(rule, &path, "verbs") {
-                if !VERBS.iter().any(|known| verb == known) {
+        for (path, resource_rule) in items_with_paths(rule, &path, "resourceRules") {
+            for (path, verb) in items_with_paths(resource_rule, &path, "verbs") {
+                if !VERBS.iter().any(|allowed| verb == allowed) {
                     causes.not_supported(path, verb, &VERBS);
                 }
             }
-            if rule["clusterScope"] != true && !is_non_empty_list(&rule["namespaces"]) {
+            let has_namespaces = is_non_empty_list(&resource_rule["namespaces"]);
+            if resource_rule["clusterScope"] != true && !has_namespaces {
                 causes.required(
                     format!("{path}.namespaces"),
                     "list namespaces, or \"*\" for all, or set clusterScope",
@@ -64,17 +65,17 @@ pub(crate) fn flow_schema(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// `flowcontrol.apiserver.k8s.io/v1 PriorityLevelConfiguration`.
+/// Validates a `flowcontrol.apiserver.k8s.io/v1 PriorityLevelConfiguration`.
 pub(crate) fn priority_level(object: &Value, causes: &mut Causes) {
-    kept::required(object, causes);
+    kept::check_required(object, causes);
     let spec = &object["spec"];
     let types = [("Exempt", "exempt"), ("Limited", "limited")];
     check_union(spec, "spec", "type", &types, causes);
     for (_, member) in types {
         for (field, max) in [
-            ("nominalConcurrencyShares", NUMBER_MAX),
+            ("nominalConcurrencyShares", INT32_MAX),
             ("lendablePercent", 100),
-            ("borrowingLimitPercent", NUMBER_MAX),
+            ("borrowingLimitPercent", INT32_MAX),
         ] {
             check_range(
                 &spec[member],
@@ -101,17 +102,18 @@ pub(crate) fn priority_level(object: &Value, causes: &mut Causes) {
     );
     let (queuing, path) = (&response["queuing"], format!("{path}.queuing"));
     check_range(queuing, &path, "queues", 1..=QUEUES_MAX, causes);
-    check_range(queuing, &path, "queueLengthLimit", 1..=NUMBER_MAX, causes);
+    check_range(queuing, &path, "queueLengthLimit", 1..=INT32_MAX, causes);
     if let Some(queues @ 1..) = queuing["queues"].as_i64() {
-        let max = queues.min((HAND_BITS_MAX / (queues as f64).log2()) as i64);
-        check_range(queuing, &path, "handSize", 1..=max, causes);
+        let hand_size_max = queues.min((HAND_BITS_MAX / (queues as f64).log2()) as i64);
+        check_range(queuing, &path, "handSize", 1..=hand_size_max, causes);
     }
 }
 
 /// Validates a union: an object in which `field` says which other field (the member) must be set.
 ///
 /// `members` pairs each allowed value of `field` with its member. For example, `("Queue", "queuing")` means that
-/// `queuing` must be set if and only if `field` is `Queue`. The member is "" if the value needs no other field.
+/// `queuing` must be set if `field` is `Queue`, and must not be set otherwise. The member is "" if the value needs no
+/// other field.
 fn check_union(
     object: &Value,
     path: &str,
@@ -120,7 +122,7 @@ fn check_union(
     causes: &mut Causes,
 ) {
     let values: Vec<_> = members.iter().map(|(value, _)| *value).collect();
-    one_of(object, path, field, &values, causes);
+    check_one_of(object, path, field, &values, causes);
     for (value, member) in members.iter().filter(|(_, member)| !member.is_empty()) {
         let path = format!("{path}.{member}");
         match (object[field] == *value, object[member].is_null()) {

@@ -29,8 +29,8 @@ pub const NGINX_SUPPORTED: [&str; 18] = [
     "whitelist-source-range",
 ];
 /// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.
-/// If an Ingress sets such an annotation to another value, the Ingress responds with 503. Otherwise it would be open to
-/// all clients.
+/// If an Ingress sets such an annotation to another value, the Ingress responds with 503. If Kagero ignored the
+/// annotation instead, the Ingress would be open to all clients.
 const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 3] = [
     ("auth-tls-secret", ""),
     ("auth-tls-verify-client", "off"),
@@ -49,7 +49,7 @@ const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "traefik.ingress.kubernetes.io/",
     "cert-manager.io/",
 ];
-/// The deprecated annotation that names a class.
+/// The deprecated annotation that names the class of an Ingress.
 pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 /// The maximum total number of hosts in `spec.tls`. Every node looks up all these hosts whenever an endpoint changes.
@@ -63,7 +63,7 @@ const WILDCARD_ERROR: &str = "a wildcard DNS-1123 subdomain must start with '*.'
     must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character \
     (e.g. '*.example.com')";
 
-/// `networking.k8s.io/v1 Ingress`.
+/// Validates a `networking.k8s.io/v1 Ingress`.
 pub fn ingress(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let rules = items(&spec["rules"]);
@@ -97,12 +97,12 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
         0 => rules.len(),
         hosts => hosts,
     };
-    let tls_hosts: usize = items(&spec["tls"]).iter().map(host_count).sum();
-    if tls_hosts > TLS_HOSTS_MAX {
+    let tls_host_count: usize = items(&spec["tls"]).iter().map(host_count).sum();
+    if tls_host_count > TLS_HOSTS_MAX {
         let detail = format!(
             "may have at most {TLS_HOSTS_MAX} hosts in total; an item without `hosts` counts once for each rule"
         );
-        causes.invalid("spec.tls", &json!(tls_hosts), &detail);
+        causes.invalid("spec.tls", &json!(tls_host_count), &detail);
     }
     for (index, tls) in items(&spec["tls"]).iter().enumerate() {
         for (host_index, host) in items(&tls["hosts"]).iter().enumerate() {
@@ -120,7 +120,8 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A new Ingress may name its class in the field or in the annotation, not in both. Existing objects may have both.
+/// Validates a new Ingress. It may name its class in `spec.ingressClassName` or in [`CLASS_ANNOTATION`], but not in
+/// both. An existing Ingress may have both.
 pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     let annotation = &object["metadata"]["annotations"][CLASS_ANNOTATION];
     if !annotation.is_null() && !object["spec"]["ingressClassName"].is_null() {
@@ -137,16 +138,17 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// The function that validates `host`. A host with a wildcard has a different syntax.
 fn host_rule(host: &str) -> names::Rule {
     if host.contains('*') {
-        wildcard_host
+        wildcard_host_error
     } else {
         names::dns_subdomain
     }
 }
 
-/// Validates a host with a wildcard, such as `*.example.com`.
-fn wildcard_host(host: &str) -> names::NameError {
+/// Returns an error text unless `host` is a valid host with a wildcard, such as `*.example.com`.
+fn wildcard_host_error(host: &str) -> names::NameError {
     let rest = host.strip_prefix("*.");
     let is_valid = rest.is_some_and(|rest| names::dns_subdomain(rest).is_none());
     (!is_valid).then(|| WILDCARD_ERROR.to_owned())
@@ -167,14 +169,17 @@ fn check_http_path(item: &Value, item_path: &str, causes: &mut Causes) {
             if !path.starts_with('/') {
                 causes.invalid(&field, &json!(path), "must be an absolute path");
             }
-            for bad in INVALID_PATH_PARTS.iter().filter(|bad| path.contains(**bad)) {
-                causes.invalid(&field, &json!(path), &format!("must not contain '{bad}'"));
-            }
-            for bad in INVALID_PATH_SUFFIXES
+            for part in INVALID_PATH_PARTS
                 .iter()
-                .filter(|bad| path.ends_with(**bad))
+                .filter(|part| path.contains(**part))
             {
-                causes.invalid(&field, &json!(path), &format!("cannot end with '{bad}'"));
+                causes.invalid(&field, &json!(path), &format!("must not contain '{part}'"));
+            }
+            for suffix in INVALID_PATH_SUFFIXES
+                .iter()
+                .filter(|suffix| path.ends_with(**suffix))
+            {
+                causes.invalid(&field, &json!(path), &format!("cannot end with '{suffix}'"));
             }
         }
         "ImplementationSpecific" => {
@@ -245,7 +250,7 @@ fn check_service_backend(service: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// `networking.k8s.io/v1 IngressClass`.
+/// Validates a `networking.k8s.io/v1 IngressClass`.
 pub(crate) fn class(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let controller = spec["controller"].as_str().unwrap_or_default();
@@ -299,19 +304,19 @@ pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
 /// Whether an annotation of ingress-nginx restricts access in a way that Kagero does not support.
 pub fn restricts_access(name: &str, value: &str) -> bool {
     let mut restrictions = NGINX_ACCESS_RESTRICTIONS.iter();
-    restrictions.any(|(key, off)| *key == name && *off != value.trim())
+    restrictions.any(|(key, off_value)| *key == name && *off_value != value.trim())
 }
 
 /// Returns a warning for each new or changed annotation that Kagero does not support but another Ingress controller
 /// does.
 pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
     let annotations = &object["metadata"]["annotations"];
-    let is_new = |key: &str| {
+    let is_new_or_changed = |key: &str| {
         before.is_none_or(|before| before["metadata"]["annotations"][key] != annotations[key])
     };
     let entries = annotations.as_object().into_iter().flatten();
     let warning = |(key, value): (&String, &Value)| {
-        if !is_new(key) {
+        if !is_new_or_changed(key) {
             return None;
         }
         let consequence = match key.strip_prefix(NGINX_PREFIX) {
@@ -353,7 +358,7 @@ mod tests {
         let with_backend = |backend: Value| json!({"spec": {"defaultBackend": backend}});
         let host = |host: &str| json!({"spec": {"rules": [{"host": host}]}});
         let item_path = "spec.rules[0].http.paths[0]";
-        let field = |name: &str| vec![format!("{item_path}.{name}")];
+        let error_in_item = |name: &str| vec![format!("{item_path}.{name}")];
         let error_at = |name: &str| vec![name.to_owned()];
         let table = [
             (json!({"spec": {}}), error_at("spec")),
@@ -384,12 +389,12 @@ mod tests {
             (path("/a", "Prefix"), vec![]),
             (path("", "ImplementationSpecific"), vec![]),
             (path("/a(/|$)(.*)", "ImplementationSpecific"), vec![]),
-            (path("a", "ImplementationSpecific"), field("path")),
-            (path("a", "Exact"), field("path")),
-            (path("/a//b", "Exact"), field("path")),
-            (path("/a/..", "Prefix"), field("path")),
-            (path("/a", "Regex"), field("pathType")),
-            (path("/a", ""), field("pathType")),
+            (path("a", "ImplementationSpecific"), error_in_item("path")),
+            (path("a", "Exact"), error_in_item("path")),
+            (path("/a//b", "Exact"), error_in_item("path")),
+            (path("/a/..", "Prefix"), error_in_item("path")),
+            (path("/a", "Regex"), error_in_item("pathType")),
+            (path("/a", ""), error_in_item("pathType")),
             (
                 json!({"spec": {"rules": [{"http": {}}]}}),
                 error_at("spec.rules[0].http.paths"),
@@ -446,14 +451,14 @@ mod tests {
 
     #[test]
     fn each_new_unsupported_annotation_gets_a_warning() {
-        let annotated = |keys: &[&str]| {
+        let with_annotations = |keys: &[&str]| {
             let annotations: serde_json::Map<String, Value> = keys
                 .iter()
                 .map(|key| ((*key).to_owned(), json!("1")))
                 .collect();
             json!({"metadata": {"annotations": annotations}})
         };
-        let object = annotated(&[
+        let object = with_annotations(&[
             "nginx.ingress.kubernetes.io/proxy-body-size",
             "nginx.ingress.kubernetes.io/auth-tls-secret",
             "nginx.ingress.kubernetes.io/server-snippet",

@@ -1,24 +1,25 @@
-//! Rules for kinds that Kagero stores but rarely acts on. Fields that the schema requires must be present. Fields that
-//! are immutable in Kubernetes are also immutable in Kagero. Other programs that use the objects may check more.
+//! Validates the kinds that Kagero mainly keeps for other programs: it stores these objects but rarely acts on them.
+//! Fields that the schema requires must be present. Fields that are immutable in Kubernetes are also immutable in
+//! Kagero. The programs that use the objects may do further checks.
 
 use serde_json::Value;
 
 use super::Causes;
-use super::fields::each;
+use super::fields::items_with_paths;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 
 /// Adds an error for each required field that is absent or empty. The status is not checked.
-pub(crate) fn required(object: &Value, causes: &mut Causes) {
+pub(crate) fn check_required(object: &Value, causes: &mut Causes) {
     let string_field = |field: &str| object[field].as_str().unwrap_or_default();
     if let Some(ty) = schema::root(string_field("apiVersion"), string_field("kind")) {
-        check_fields(object, ty, "", causes);
+        check_required_in(object, ty, "", causes);
     }
 }
 
-fn check_fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
-    let is_checked = |name: &str| !path.is_empty() || !matches!(name, "metadata" | "status");
-    for field in ty.fields().iter().filter(|field| is_checked(field.name)) {
+fn check_required_in(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
+    let should_check = |name: &str| !path.is_empty() || !matches!(name, "metadata" | "status");
+    for field in ty.fields().iter().filter(|field| should_check(field.name)) {
         let (value, dot) = (&object[field.name], if path.is_empty() { "" } else { "." });
         let field_path = format!("{path}{dot}{}", field.name);
         if field.presence == Presence::Required && is_missing(value, field.shape) {
@@ -31,15 +32,15 @@ fn check_fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
         match (field.shape, value) {
             (Shape::List(_), Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    check_fields(item, ty, &format!("{field_path}[{index}]"), causes);
+                    check_required_in(item, ty, &format!("{field_path}[{index}]"), causes);
                 }
             }
             (Shape::Map(_), Value::Object(members)) => {
                 for (key, member) in members {
-                    check_fields(member, ty, &format!("{field_path}[{key}]"), causes);
+                    check_required_in(member, ty, &format!("{field_path}[{key}]"), causes);
                 }
             }
-            (Shape::One(_), Value::Object(_)) => check_fields(value, ty, &field_path, causes),
+            (Shape::One(_), Value::Object(_)) => check_required_in(value, ty, &field_path, causes),
             _ => {}
         }
     }
@@ -56,7 +57,7 @@ fn is_missing(value: &Value, shape: Shape) -> bool {
 }
 
 /// Adds an error for each of `fields` that has changed. Nested fields are written with dots, such as `spec.driver`.
-pub(crate) fn immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
+pub(crate) fn check_immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
     for field in fields {
         let value_in = |object| {
             field
@@ -71,22 +72,24 @@ pub(crate) fn immutable(new: &Value, current: &Value, fields: &[&str], causes: &
     }
 }
 
-/// `resource.k8s.io/v1 ResourceClaim`.
+/// Validates a `resource.k8s.io/v1 ResourceClaim`.
 pub(crate) fn claim(object: &Value, causes: &mut Causes) {
-    required(object, causes);
+    check_required(object, causes);
     check_requests(&object["spec"], "spec", causes);
 }
 
-/// `resource.k8s.io/v1 ResourceClaimTemplate`.
+/// Validates a `resource.k8s.io/v1 ResourceClaimTemplate`.
 pub(crate) fn claim_template(object: &Value, causes: &mut Causes) {
-    required(object, causes);
+    check_required(object, causes);
     check_requests(&object["spec"]["spec"], "spec.spec", causes);
 }
 
 /// Checks that each device request has either `exactly` (one device class) or `firstAvailable` (a list of
 /// alternatives).
 fn check_requests(spec: &Value, path: &str, causes: &mut Causes) {
-    for (path, request) in each(&spec["devices"], &format!("{path}.devices"), "requests") {
+    for (path, request) in
+        items_with_paths(&spec["devices"], &format!("{path}.devices"), "requests")
+    {
         match (
             request["exactly"].is_null(),
             is_non_empty_list(&request["firstAvailable"]),
@@ -104,7 +107,7 @@ fn check_requests(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// `resource.k8s.io/v1 ResourceSlice`.
+/// Validates a `resource.k8s.io/v1 ResourceSlice`.
 pub(crate) fn slice(object: &Value, causes: &mut Causes) {
     const NODE_FIELDS: [&str; 4] = [
         "nodeName",
@@ -112,12 +115,12 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
         "allNodes",
         "perDeviceNodeSelection",
     ];
-    required(object, causes);
+    check_required(object, causes);
     let spec = &object["spec"];
-    let set_fields = NODE_FIELDS
+    let present_fields = NODE_FIELDS
         .iter()
         .filter(|field| !spec[**field].is_null() && spec[**field] != false);
-    if set_fields.count() != 1 {
+    if present_fields.count() != 1 {
         let detail = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
         causes.required("spec", detail);
     }
@@ -137,7 +140,7 @@ mod tests {
 
     #[test]
     fn missing_required_field_is_named_by_its_path() {
-        let schema = json!({
+        let flow_schema = json!({
             "apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": "FlowSchema",
             "spec": {"priorityLevelConfiguration": {}, "rules": [{"subjects": [{"kind": "User", "user": {"name": ""}}]}]},
         });
@@ -145,11 +148,11 @@ mod tests {
             "spec.priorityLevelConfiguration.name",
             "spec.rules[0].subjects[0].user.name",
         ];
-        assert_eq!(invalid_fields(required, &schema), missing);
+        assert_eq!(invalid_fields(check_required, &flow_schema), missing);
     }
 
     #[test]
-    fn a_claim_asks_for_one_class_or_for_the_first_available() {
+    fn a_device_request_needs_either_exactly_or_first_available() {
         let class = json!({"name": "a", "deviceClassName": "gpu"});
         let errors_of = |request: Value| {
             let spec = json!({"devices": {"requests": [request]}});

@@ -4,29 +4,29 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
-use super::container::port_number_or_name;
-use super::fields::{each, one_of};
+use super::container::check_port_number_or_name;
+use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, address};
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::selector::Labels;
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
-/// `networking.k8s.io/v1 NetworkPolicy`.
+/// Validates a `networking.k8s.io/v1 NetworkPolicy`.
 pub(crate) fn network_policy(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_selector(&spec["podSelector"], "spec.podSelector", causes);
     for (direction, peers_field) in [("ingress", "from"), ("egress", "to")] {
-        for (path, rule) in each(spec, "spec", direction) {
-            for (path, port) in each(rule, &path, "ports") {
+        for (path, rule) in items_with_paths(spec, "spec", direction) {
+            for (path, port) in items_with_paths(rule, &path, "ports") {
                 check_port(port, &path, causes);
             }
-            for (path, peer) in each(rule, &path, peers_field) {
+            for (path, peer) in items_with_paths(rule, &path, peers_field) {
                 check_peer(peer, &path, causes);
             }
         }
     }
-    let types = each(spec, "spec", "policyTypes");
+    let types = items_with_paths(spec, "spec", "policyTypes");
     if types.len() > 2 {
         let detail = "may not specify more than two policyTypes";
         causes.invalid("spec.policyTypes", &spec["policyTypes"], detail);
@@ -39,14 +39,14 @@ pub(crate) fn network_policy(object: &Value, causes: &mut Causes) {
 }
 
 fn check_selector(selector: &Value, path: &str, causes: &mut Causes) {
-    if let Err(error) = Labels::of_json(selector) {
+    if let Err(error) = Labels::from_json(selector) {
         causes.invalid(path, selector, &error.to_string());
     }
 }
 
 fn check_port(port: &Value, path: &str, causes: &mut Causes) {
-    one_of(port, path, "protocol", &PROTOCOLS, causes);
-    port_number_or_name(&port["port"], &format!("{path}.port"), causes);
+    check_one_of(port, path, "protocol", &PROTOCOLS, causes);
+    check_port_number_or_name(&port["port"], &format!("{path}.port"), causes);
     let Some(end) = port["endPort"].as_i64() else {
         return;
     };
@@ -66,7 +66,7 @@ fn check_port(port: &Value, path: &str, causes: &mut Causes) {
             let detail = "must be greater than or equal to `port`";
             causes.invalid(end_path, &port["endPort"], detail);
         }
-        Some(_) => super::container::port_number(&port["endPort"], &end_path, causes),
+        Some(_) => super::container::check_port_number(&port["endPort"], &end_path, causes),
     }
 }
 
@@ -93,10 +93,10 @@ fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
     let Some(cidr) = non_empty_str(&block["cidr"]) else {
         return causes.required(format!("{path}.cidr"), "");
     };
-    address::range(cidr, &format!("{path}.cidr"), causes);
-    for (path, except) in each(block, &path, "except") {
+    address::check_range(cidr, &format!("{path}.cidr"), causes);
+    for (path, except) in items_with_paths(block, &path, "except") {
         let text = except.as_str().unwrap_or_default();
-        address::range(text, &path, causes);
+        address::check_range(text, &path, causes);
         if let (Some(cidr), Some(excluded)) = (parse_cidr(cidr), parse_cidr(text))
             && !is_strict_subset(excluded, cidr)
         {
@@ -106,22 +106,24 @@ fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
+/// Parses a range such as `10.0.0.0/8` into its address and its prefix length.
 fn parse_cidr(text: &str) -> Option<(IpAddr, u32)> {
     let (address, bits) = text.split_once('/')?;
     Some((address.parse().ok()?, bits.parse().ok()?))
 }
 
+/// Whether the first range is inside the second range, and is smaller.
 fn is_strict_subset(
     (inner, inner_bits): (IpAddr, u32),
     (outer, outer_bits): (IpAddr, u32),
 ) -> bool {
     let prefix = |address: IpAddr| {
-        let (number, length) = match address {
+        let (number, address_bits) = match address {
             IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
             IpAddr::V6(v6) => (v6.to_bits(), 128),
         };
         number
-            .checked_shr(length - outer_bits.min(length))
+            .checked_shr(address_bits - outer_bits.min(address_bits))
             .unwrap_or(0)
     };
     inner.is_ipv4() == outer.is_ipv4() && inner_bits > outer_bits && prefix(inner) == prefix(outer)
@@ -141,10 +143,10 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_field() {
-        let ports = |port: Value| json!({"podSelector": {}, "ingress": [{"ports": [port]}]});
-        let peers = |peer: Value| json!({"podSelector": {}, "egress": [{"to": [peer]}]});
+        let with_port = |port: Value| json!({"podSelector": {}, "ingress": [{"ports": [port]}]});
+        let with_peer = |peer: Value| json!({"podSelector": {}, "egress": [{"to": [peer]}]});
         let block = |cidr: &str, except: &str| {
-            peers(json!({"ipBlock": {"cidr": cidr, "except": [except]}}))
+            with_peer(json!({"ipBlock": {"cidr": cidr, "except": [except]}}))
         };
         let table: [(Value, &[&str]); 14] = [
             (
@@ -159,27 +161,27 @@ mod tests {
                 json!({"podSelector": {"matchLabels": {"a b": "c"}}}),
                 &["spec.podSelector"],
             ),
-            (ports(json!({"protocol": "TCP", "port": "http"})), &[]),
+            (with_port(json!({"protocol": "TCP", "port": "http"})), &[]),
             (
-                ports(json!({"port": 0})),
+                with_port(json!({"port": 0})),
                 &["spec.ingress[0].ports[0].port"],
             ),
-            (ports(json!({"port": 80, "endPort": 90})), &[]),
+            (with_port(json!({"port": 80, "endPort": 90})), &[]),
             (
-                ports(json!({"port": 80, "endPort": 79})),
+                with_port(json!({"port": 80, "endPort": 79})),
                 &["spec.ingress[0].ports[0].endPort"],
             ),
             (
-                ports(json!({"port": "a", "endPort": 79})),
+                with_port(json!({"port": "a", "endPort": 79})),
                 &["spec.ingress[0].ports[0].endPort"],
             ),
             (
-                ports(json!({"endPort": 79})),
+                with_port(json!({"endPort": 79})),
                 &["spec.ingress[0].ports[0].port"],
             ),
-            (peers(json!({})), &["spec.egress[0].to[0]"]),
+            (with_peer(json!({})), &["spec.egress[0].to[0]"]),
             (
-                peers(json!({"podSelector": {}, "ipBlock": {"cidr": "10.0.0.0/8"}})),
+                with_peer(json!({"podSelector": {}, "ipBlock": {"cidr": "10.0.0.0/8"}})),
                 &["spec.egress[0].to[0]"],
             ),
             (block("10.0.0.0/8", "10.1.0.0/16"), &[]),

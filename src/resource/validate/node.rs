@@ -5,23 +5,23 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::pod_counts::TOLERATIONS_MAX;
-use super::{Causes, at_most};
-use crate::resource::cache::taints::MANAGED;
+use super::{Causes, check_count};
+use crate::resource::cache::taints::MANAGED_TAINT_KEYS;
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
 /// Effects that a taint may have.
-pub(super) const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
+pub(super) const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// The maximum number of addresses of a Node. Kagero's nodes report a few. Every node reads the addresses of all Nodes
-/// for its routes, and keeps Services from using them.
+/// The maximum number of addresses of a Node. Kagero's own nodes report only a few addresses. Every node reads the
+/// addresses of all Nodes, to build its routes and to stop Services from using these addresses.
 const ADDRESSES_MAX: usize = 32;
 
 /// Validates the taints, the addresses and the resources of a `v1 Node`.
 pub(crate) fn node(object: &Value, causes: &mut Causes) {
     check_taints(&object["spec"]["taints"], causes);
-    let addresses = object["status"]["addresses"].as_array().map_or(0, Vec::len);
-    at_most(ADDRESSES_MAX, addresses, "status.addresses", causes);
+    let address_count = object["status"]["addresses"].as_array().map_or(0, Vec::len);
+    check_count(ADDRESSES_MAX, address_count, "status.addresses", causes);
     for field in ["capacity", "allocatable"] {
         for (name, amount) in object["status"][field].as_object().into_iter().flatten() {
             let path = format!("status.{field}[{name}]");
@@ -49,21 +49,26 @@ fn check_taints(taints: &Value, causes: &mut Causes) {
         if let Some(error) = names::label_value(value) {
             causes.invalid(format!("{path}.value"), &json!(value), &error);
         }
-        if !EFFECTS.iter().any(|effect| taint["effect"] == *effect) {
-            causes.not_supported(format!("{path}.effect"), &taint["effect"], &EFFECTS);
+        if !TAINT_EFFECTS
+            .iter()
+            .any(|effect| taint["effect"] == *effect)
+        {
+            causes.not_supported(format!("{path}.effect"), &taint["effect"], &TAINT_EFFECTS);
         }
-        // A set keeps this check fast. The list of taints may fill a whole request.
+        // `seen` is a set because the list of taints may be as large as a whole request. Comparing all pairs would be
+        // slow.
         if !seen.insert((key, taint["effect"].as_str().unwrap_or_default())) {
             causes.duplicate(path, taint);
         }
     }
     // The taints that the control plane sets do not count against the limit. If these taints were rejected, the pods of
     // a dead node would not be replaced.
-    let is_managed = |taint: &&Value| MANAGED.iter().any(|key| taint["key"] == *key);
-    let user_taints = taints.len() - taints.iter().filter(is_managed).count();
-    if user_taints > TOLERATIONS_MAX {
+    let is_managed = |taint: &&Value| MANAGED_TAINT_KEYS.iter().any(|key| taint["key"] == *key);
+    let user_taint_count = taints.len() - taints.iter().filter(is_managed).count();
+    // The taints of a Node have the same limit as the tolerations of a pod.
+    if user_taint_count > TOLERATIONS_MAX {
         let detail = format!("must have at most {TOLERATIONS_MAX} items");
-        causes.invalid("spec.taints", &json!(user_taints), &detail);
+        causes.invalid("spec.taints", &json!(user_taint_count), &detail);
     }
 }
 
@@ -89,16 +94,16 @@ mod tests {
         let mut taints: Vec<Value> = (0..TOLERATIONS_MAX)
             .map(|n| taint(format!("k{n}")))
             .collect();
-        taints.extend(MANAGED.map(|key| taint(key.to_owned())));
-        let causes = |taints: &[Value]| {
+        taints.extend(MANAGED_TAINT_KEYS.map(|key| taint(key.to_owned())));
+        let errors_of = |taints: &[Value]| {
             let mut causes = Causes::default();
             node(&json!({"spec": {"taints": taints}}), &mut causes);
             causes.to_string()
         };
-        assert_eq!(causes(&taints), "");
+        assert_eq!(errors_of(&taints), "");
         taints.push(taint("one-more".to_owned()));
         assert_eq!(
-            causes(&taints),
+            errors_of(&taints),
             "spec.taints: Invalid value: 65: must have at most 64 items"
         );
     }

@@ -1,32 +1,32 @@
 //! Validates a pod's spec, in a Pod or in a template. Containers are in `container.rs`, affinity is in `affinity.rs`.
 //!
-//! In security contexts, only the user and group IDs (`volume.rs`) and the names of sysctls are checked.
+//! In security contexts, only the names of sysctls and the user and group IDs are checked. `volume.rs` checks the IDs.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
 use super::affinity;
-use super::container::{self, Volumes};
-use super::fields::{each, one_of};
-use super::node::EFFECTS;
+use super::container::{self, VolumeNames};
+use super::fields::{check_one_of, items_with_paths};
+use super::node::TAINT_EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
 use super::pod_dns;
 use super::shared;
-use super::storage::claim_spec;
+use super::storage::check_claim_spec;
 use super::volume;
-use super::{Causes, check_name, labels, non_negative};
+use super::{Causes, check_labels, check_name, check_non_negative};
 use crate::resource::request::names;
 
-/// Longest `activeDeadlineSeconds`, as in Kubernetes.
+/// The largest `activeDeadlineSeconds`, as in Kubernetes.
 const DEADLINE_SECONDS_MAX: i64 = i32::MAX as i64;
 
-/// The longest name of a kernel setting, as in Kubernetes.
+/// The longest name of a sysctl (a kernel setting), as in Kubernetes.
 const SYSCTL_BYTES_MAX: usize = 253;
 
 /// Validates the `PodSpec` at `path`.
-pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
+pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
     pod_counts::check(spec, path, causes);
     pod_dns::check(spec, path, causes);
     volume::check(spec, path, causes);
@@ -34,7 +34,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     let volumes = check_volumes(spec, path, causes);
     check_containers(spec, path, &volumes, causes);
     shared::check(spec, path, causes);
-    one_of(
+    check_one_of(
         spec,
         path,
         "restartPolicy",
@@ -42,8 +42,8 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
         causes,
     );
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
-    one_of(spec, path, "dnsPolicy", &policies, causes);
-    non_negative(spec, path, "terminationGracePeriodSeconds", causes);
+    check_one_of(spec, path, "dnsPolicy", &policies, causes);
+    check_non_negative(spec, path, "terminationGracePeriodSeconds", causes);
     let deadline = &spec["activeDeadlineSeconds"];
     if deadline
         .as_i64()
@@ -58,7 +58,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
             check_name(causes, format!("{path}.{field}"), text, rule);
         }
     }
-    labels(
+    check_labels(
         &spec["nodeSelector"],
         &format!("{path}.nodeSelector"),
         causes,
@@ -66,7 +66,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     check_tolerations(spec, path, causes);
     affinity::check(spec, path, causes);
     if spec["hostPID"] == true && spec["shareProcessNamespace"] == true {
-        // The field is not in `securityContext`, but Kubernetes reports this path.
+        // `shareProcessNamespace` is not in `securityContext`, but Kubernetes reports the error with this path.
         let path = format!("{path}.securityContext.shareProcessNamespace");
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
         causes.invalid(path, &json!(true), detail);
@@ -84,19 +84,24 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Validates the names of sysctls, whose parts are separated by dots or slashes.
-fn check_sysctls(security: &Value, path: &str, causes: &mut Causes) {
+fn check_sysctls(context: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
-    for (path, sysctl) in each(security, path, "sysctls") {
+    for (path, sysctl) in items_with_paths(context, path, "sysctls") {
         let name = sysctl["name"].as_str().unwrap_or_default();
         let path = format!("{path}.name");
-        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
-        let has_bad_end = |part: &str| part.starts_with(['-', '_']) || part.ends_with(['-', '_']);
+        let is_allowed_char =
+            |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
+        let starts_or_ends_with_symbol =
+            |part: &str| part.starts_with(['-', '_']) || part.ends_with(['-', '_']);
         let mut parts = name.split(['.', '/']);
         if name.is_empty() {
             causes.required(path, "");
         } else if name.len() > SYSCTL_BYTES_MAX
-            || parts
-                .any(|part| part.is_empty() || has_bad_end(part) || !part.chars().all(is_allowed))
+            || parts.any(|part| {
+                part.is_empty()
+                    || starts_or_ends_with_symbol(part)
+                    || !part.chars().all(is_allowed_char)
+            })
         {
             let detail = format!(
                 "must have at most {SYSCTL_BYTES_MAX} characters: lower-case words with '.' or '/' between them"
@@ -131,25 +136,25 @@ fn check_unique_name(item: &Value, path: &str, seen: &mut BTreeSet<String>, caus
     }
 }
 
-fn check_containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
+fn check_containers(spec: &Value, path: &str, volumes: &VolumeNames, causes: &mut Causes) {
     if spec["containers"].as_array().is_none_or(Vec::is_empty) {
         causes.required(format!("{path}.containers"), "");
     }
     let mut seen = BTreeSet::new();
     let mut host_ports = BTreeSet::new();
-    for (path, container) in each(spec, path, "containers") {
+    for (path, container) in items_with_paths(spec, path, "containers") {
         check_unique_name(container, &path, &mut seen, causes);
-        container::container(container, &path, volumes, causes);
+        container::check_container(container, &path, volumes, causes);
         if !container["restartPolicy"].is_null() {
             let detail = "may not be set for non-init containers";
             causes.forbidden(format!("{path}.restartPolicy"), detail);
         }
-        container::host_ports(container, &path, &mut host_ports, causes);
+        container::check_host_ports(container, &path, &mut host_ports, causes);
     }
-    for (path, container) in each(spec, path, "initContainers") {
+    for (path, container) in items_with_paths(spec, path, "initContainers") {
         check_unique_name(container, &path, &mut seen, causes);
-        container::container(container, &path, volumes, causes);
-        one_of(container, &path, "restartPolicy", &["Always"], causes);
+        container::check_container(container, &path, volumes, causes);
+        check_one_of(container, &path, "restartPolicy", &["Always"], causes);
         if container["restartPolicy"] == "Always" {
             continue;
         }
@@ -160,18 +165,18 @@ fn check_containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Ca
             }
         }
     }
-    for (path, container) in each(spec, path, "ephemeralContainers") {
+    for (path, container) in items_with_paths(spec, path, "ephemeralContainers") {
         check_unique_name(container, &path, &mut seen, causes);
-        container::container(container, &path, volumes, causes);
-        for field in NON_EPHEMERAL_FIELDS {
-            if is_set(&container[field]) {
+        container::check_container(container, &path, volumes, causes);
+        for field in FORBIDDEN_IN_EPHEMERAL {
+            if is_non_empty(&container[field]) {
                 let detail = "cannot be set for an Ephemeral Container";
                 causes.forbidden(format!("{path}.{field}"), detail);
             }
         }
     }
     if spec["hostNetwork"] == true {
-        for (path, container) in each(spec, path, "containers") {
+        for (path, container) in items_with_paths(spec, path, "containers") {
             container::check_host_network_ports(container, &path, causes);
         }
     }
@@ -186,7 +191,7 @@ const SIDECAR_ONLY_FIELDS: [&str; 4] = [
 ];
 
 /// The fields that an ephemeral container (a container that is added to a running pod) must not have.
-const NON_EPHEMERAL_FIELDS: [&str; 9] = [
+const FORBIDDEN_IN_EPHEMERAL: [&str; 9] = [
     "lifecycle",
     "livenessProbe",
     "ports",
@@ -198,7 +203,7 @@ const NON_EPHEMERAL_FIELDS: [&str; 9] = [
     "volumeDevices",
 ];
 
-fn is_set(value: &Value) -> bool {
+fn is_non_empty(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Array(items) => !items.is_empty(),
@@ -207,9 +212,10 @@ fn is_set(value: &Value) -> bool {
     }
 }
 
-fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
+/// Validates the pod's volumes, and returns their names.
+fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> VolumeNames {
     let mut seen = BTreeSet::new();
-    for (path, volume) in each(spec, path, "volumes") {
+    for (path, volume) in items_with_paths(spec, path, "volumes") {
         check_unique_name(volume, &path, &mut seen, causes);
         let sources = volume.as_object().into_iter().flatten();
         let sources: Vec<_> = sources.filter(|(key, _)| *key != "name").collect();
@@ -232,13 +238,13 @@ fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
 fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Causes) {
     if kind == "ephemeral" {
         let path = format!("{path}.volumeClaimTemplate.spec");
-        return claim_spec(&source["volumeClaimTemplate"]["spec"], &path, causes);
+        return check_claim_spec(&source["volumeClaimTemplate"]["spec"], &path, causes);
     }
     if kind == "image" {
         let policies = ["Always", "IfNotPresent", "Never"];
-        one_of(source, path, "pullPolicy", &policies, causes);
+        check_one_of(source, path, "pullPolicy", &policies, causes);
     }
-    let field = match kind {
+    let required_field = match kind {
         "configMap" => "name",
         "image" => "reference",
         "secret" => "secretName",
@@ -246,8 +252,8 @@ fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Caus
         "persistentVolumeClaim" => "claimName",
         _ => return,
     };
-    if source[field].as_str().is_none_or(str::is_empty) {
-        causes.required(format!("{path}.{field}"), "");
+    if source[required_field].as_str().is_none_or(str::is_empty) {
+        causes.required(format!("{path}.{required_field}"), "");
     }
     if kind == "hostPath"
         && source["path"]
@@ -260,20 +266,20 @@ fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Caus
             "must not contain '..'",
         );
     }
-    for (path, item) in each(source, path, "items") {
+    for (path, item) in items_with_paths(source, path, "items") {
         for field in ["key", "path"] {
             if item[field].as_str().is_none_or(str::is_empty) {
                 causes.required(format!("{path}.{field}"), "");
             }
         }
-        let target = item["path"].as_str().unwrap_or_default();
-        if target.starts_with('/') {
+        let file_path = item["path"].as_str().unwrap_or_default();
+        if file_path.starts_with('/') {
             causes.invalid(
                 format!("{path}.path"),
                 &item["path"],
                 "must be a relative path",
             );
-        } else if target.split('/').any(|part| part == "..") {
+        } else if file_path.split('/').any(|part| part == "..") {
             causes.invalid(
                 format!("{path}.path"),
                 &item["path"],
@@ -284,7 +290,7 @@ fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Caus
 }
 
 fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
-    for (path, toleration) in each(spec, path, "tolerations") {
+    for (path, toleration) in items_with_paths(spec, path, "tolerations") {
         let key = toleration["key"].as_str().unwrap_or_default();
         let operator = toleration["operator"].as_str().unwrap_or_default();
         if !key.is_empty() {
@@ -319,7 +325,7 @@ fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
             ),
         }
         if toleration["effect"] != "" {
-            one_of(toleration, &path, "effect", &EFFECTS, causes);
+            check_one_of(toleration, &path, "effect", &TAINT_EFFECTS, causes);
         }
         if !toleration["tolerationSeconds"].is_null() && toleration["effect"] != "NoExecute" {
             let detail = "effect must be 'NoExecute' when `tolerationSeconds` is set";
@@ -333,13 +339,13 @@ mod tests {
     use super::*;
     use crate::resource::defaults::pod;
 
-    /// The errors for a pod that is valid except for one field.
+    /// Sets the field `member` of a valid pod spec to `value`, and returns the validation errors.
     fn errors_with(member: &str, value: Value) -> String {
         let mut object = json!({"containers": [{"name": "c", "image": "i"}]});
         object[member] = value;
         pod::spec(&mut object);
         let mut causes = Causes::default();
-        spec(&object, "spec", &mut causes);
+        check_spec(&object, "spec", &mut causes);
         causes.to_string()
     }
 
@@ -466,7 +472,7 @@ mod tests {
         pod_spec["shareProcessNamespace"] = json!(true);
         pod::spec(&mut pod_spec);
         let mut errors = Causes::default();
-        spec(&pod_spec, "spec", &mut errors);
+        check_spec(&pod_spec, "spec", &mut errors);
         assert_eq!(
             errors.to_string(),
             "spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled"
@@ -488,7 +494,7 @@ mod tests {
             let mut pod_spec = json!({"containers": [{"name": "c", "image": "i"}], "hostUsers": false, field: true});
             pod::spec(&mut pod_spec);
             let mut errors = Causes::default();
-            spec(&pod_spec, "spec", &mut errors);
+            check_spec(&pod_spec, "spec", &mut errors);
             let expected = format!("spec.{field}: Forbidden: when `hostUsers` is false");
             assert_eq!(errors.to_string(), expected);
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::fields::{each, one_of};
-use super::{Causes, annotations, at_most, certificates};
+use super::fields::{check_one_of, items_with_paths};
+use super::{Causes, certificates, check_annotations, check_count};
 use crate::resource::pod_certificate::carrier::PLACEHOLDER_PREFIX;
 use crate::resource::schema::json::non_empty_str;
 
@@ -14,23 +14,23 @@ use crate::resource::schema::json::non_empty_str;
 const KEY_TYPES: [&str; 3] = ["ECDSAP256", "ECDSAP384", "ED25519"];
 /// The key types that Kubernetes supports but Kagero does not.
 const UNSUPPORTED_KEY_TYPES: [&str; 3] = ["ECDSAP521", "RSA3072", "RSA4096"];
-/// The fields that name files.
+/// The fields of a `podCertificate` source that hold file paths.
 const PATH_FIELDS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
 /// The maximum number of `podCertificate` sources in one pod. Each source needs a private key on the node and an object
 /// in the cluster.
 const SOURCES_MAX: usize = 32;
-/// An hour, as in Kubernetes.
+/// The smallest `maxExpirationSeconds`: one hour, as in Kubernetes.
 const EXPIRATION_SECONDS_MIN: i64 = 3_600;
-/// 91 days, as in Kubernetes.
+/// The largest `maxExpirationSeconds`: 91 days, as in Kubernetes.
 const EXPIRATION_SECONDS_MAX: i64 = 7_862_400;
-/// The maximum is one day if the signer's name is in the domain `kubernetes.io`.
+/// The largest `maxExpirationSeconds` if the signer's name is in the domain `kubernetes.io`: one day.
 const KUBERNETES_SIGNER_SECONDS_MAX: i64 = 86_400;
 
 /// Validates the `podCertificate` sources in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
-    let mut count = 0;
-    for (path, volume) in each(spec, path, "volumes") {
-        let projections = each(
+    let mut source_count = 0;
+    for (path, volume) in items_with_paths(spec, path, "volumes") {
+        let projections = items_with_paths(
             &volume["projected"],
             &format!("{path}.projected"),
             "sources",
@@ -43,19 +43,21 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             *path_counts.entry(file).or_insert(0_usize) += 1;
         }
         for (path, projection) in &projections {
-            let bundle = &projection["clusterTrustBundle"]["name"];
-            if bundle
+            // Kagero uses such names internally to carry `podCertificate` sources (see `pod_certificate/carrier.rs`),
+            // so a client must not send them.
+            let bundle_name = &projection["clusterTrustBundle"]["name"];
+            if bundle_name
                 .as_str()
                 .is_some_and(|name| name.starts_with(PLACEHOLDER_PREFIX))
             {
                 let path = format!("{path}.clusterTrustBundle.name");
-                causes.invalid(path, bundle, "may not contain '/'");
+                causes.invalid(path, bundle_name, "may not contain '/'");
             }
             let certificate = &projection["podCertificate"];
             if certificate.is_null() {
                 continue;
             }
-            count += 1;
+            source_count += 1;
             if projection.as_object().is_some_and(|kinds| kinds.len() > 1) {
                 causes.forbidden(path, "may not specify more than 1 volume type per source");
             }
@@ -65,7 +67,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         }
     }
     let path = format!("{path}.volumes[*].projected.sources[*].podCertificate");
-    at_most(SOURCES_MAX, count, &path, causes);
+    check_count(SOURCES_MAX, source_count, &path, causes);
 }
 
 /// The paths of all files that one source of a projected volume writes. The source may have any type.
@@ -88,7 +90,7 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
             causes.required(format!("{path}.{field}"), "");
         }
     }
-    certificates::signer(source, path, causes);
+    certificates::check_signer(source, path, causes);
     match non_empty_str(&source["keyType"]) {
         Some(kind) if UNSUPPORTED_KEY_TYPES.contains(&kind) => {
             let detail = format!(
@@ -97,7 +99,7 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
             );
             causes.invalid(format!("{path}.keyType"), &source["keyType"], &detail);
         }
-        Some(_) => one_of(source, path, "keyType", &KEY_TYPES, causes),
+        Some(_) => check_one_of(source, path, "keyType", &KEY_TYPES, causes),
         None => {}
     }
     let signer = source["signerName"].as_str().unwrap_or_default();
@@ -108,23 +110,23 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
         EXPIRATION_SECONDS_MAX
     };
     let expiration = &source["maxExpirationSeconds"];
-    let bound = match expiration.as_i64() {
+    let violated_bound = match expiration.as_i64() {
         Some(seconds) if seconds < EXPIRATION_SECONDS_MIN => {
             Some(format!(">= {EXPIRATION_SECONDS_MIN}"))
         }
         Some(seconds) if seconds > seconds_max => Some(format!("<= {seconds_max}")),
         _ => None,
     };
-    if let Some(bound) = bound {
-        let detail = format!("if provided, maxExpirationSeconds must be {bound}");
+    if let Some(violated_bound) = violated_bound {
+        let detail = format!("if provided, maxExpirationSeconds must be {violated_bound}");
         causes.invalid(format!("{path}.maxExpirationSeconds"), expiration, &detail);
     }
-    let (entries, path) = (
+    let (user_annotations, path) = (
         &source["userAnnotations"],
         format!("{path}.userAnnotations"),
     );
-    annotations(entries, &path, causes);
-    for (key, _) in entries.as_object().into_iter().flatten() {
+    check_annotations(user_annotations, &path, causes);
+    for (key, _) in user_annotations.as_object().into_iter().flatten() {
         if !key.contains('/') {
             let detail = "must be a domain-prefixed key (such as \"acme.io/foo\")";
             causes.invalid(&path, &json!(key), detail);

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fields::each;
-use super::{Causes, at_most as check_count};
+use super::fields::items_with_paths;
+use super::{Causes, check_count};
 
-/// The maximum length of each of a pod's container lists. Each container needs at least one process of its own, and one
-/// process of the container engine.
+/// The maximum length of each of a pod's container lists. Each container needs at least two processes: its own, and one
+/// that belongs to the container engine.
 const CONTAINERS_MAX: usize = 256;
 /// The maximum number of volumes of a pod. The list of volumes is searched for each mount. Also, a decoded volume needs
-/// a hundred times more memory than its JSON text.
+/// a hundred times as much memory as its JSON text.
 const VOLUMES_MAX: usize = 256;
 /// The maximum number of mounts of a container. Each mount uses kernel memory, and the container engine creates the
 /// mounts one by one.
@@ -22,7 +22,7 @@ const MOUNTS_MAX: usize = 256;
 /// The maximum number of host ports of a pod. The container engine runs up to two processes for each host port.
 const HOST_PORTS_MAX: usize = 256;
 /// The maximum number of `serviceAccountToken` sources in a pod's volumes. The node signs all tokens of a pod in one
-/// step. Published manifests have up to a handful.
+/// step. Published manifests have only a few such sources.
 const TOKENS_MAX: usize = 64;
 
 /// The maximum number of different resource names (such as `nvidia.com/gpu`) in all containers of a pod. For every
@@ -44,37 +44,38 @@ const SPEC_VALUES_MAX: usize = 10_000;
 
 /// Adds an error for each list in the `PodSpec` at `path` that is too long.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
-    let (mut ports, mut resources) = (0, BTreeSet::new());
+    let (mut host_port_count, mut resource_names) = (0, BTreeSet::new());
     for list in ["containers", "initContainers", "ephemeralContainers"] {
-        check_length(
+        check_list_length(
             CONTAINERS_MAX,
             &spec[list],
             &format!("{path}.{list}"),
             causes,
         );
-        for (path, container) in each(spec, path, list) {
+        for (path, container) in items_with_paths(spec, path, list) {
             let mounts = &container["volumeMounts"];
-            check_length(MOUNTS_MAX, mounts, &format!("{path}.volumeMounts"), causes);
+            check_list_length(MOUNTS_MAX, mounts, &format!("{path}.volumeMounts"), causes);
             for (field, amounts) in container["resources"].as_object().into_iter().flatten() {
-                let previous_count = resources.len();
-                resources.extend(
+                let previous_count = resource_names.len();
+                resource_names.extend(
                     amounts
                         .as_object()
                         .into_iter()
                         .flatten()
                         .map(|(name, _)| name),
                 );
-                if previous_count <= RESOURCES_MAX && resources.len() > RESOURCES_MAX {
+                if previous_count <= RESOURCES_MAX && resource_names.len() > RESOURCES_MAX {
                     let detail = format!(
                         "the containers of a pod may name at most {RESOURCES_MAX} resources"
                     );
                     let path = format!("{path}.resources.{field}");
-                    causes.invalid(path, &json!(resources.len()), &detail);
+                    causes.invalid(path, &json!(resource_names.len()), &detail);
                 }
             }
-            for (path, port) in each(container, &path, "ports") {
-                ports += usize::from(port["hostPort"].as_i64().is_some_and(|port| port != 0));
-                if ports == HOST_PORTS_MAX + 1 {
+            for (path, port) in items_with_paths(container, &path, "ports") {
+                host_port_count +=
+                    usize::from(port["hostPort"].as_i64().is_some_and(|port| port != 0));
+                if host_port_count == HOST_PORTS_MAX + 1 {
                     let detail = format!("a pod may use at most {HOST_PORTS_MAX} host ports");
                     causes.invalid(format!("{path}.hostPort"), &port["hostPort"], &detail);
                 }
@@ -83,7 +84,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     }
     check_tokens(spec, path, causes);
     for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
-        check_length(max, &spec[list], &format!("{path}.{list}"), causes);
+        check_list_length(max, &spec[list], &format!("{path}.{list}"), causes);
     }
     for (max, part, path) in [
         (
@@ -93,10 +94,10 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         ),
         (SPEC_VALUES_MAX, spec, &path.to_owned()),
     ] {
-        let values = count_values(part);
-        if values > max {
+        let value_count = count_values(part);
+        if value_count > max {
             let detail = format!("must have at most {max} values in all");
-            causes.invalid(path, &json!(values), &detail);
+            causes.invalid(path, &json!(value_count), &detail);
         }
     }
 }
@@ -111,18 +112,18 @@ fn check_tokens(spec: &Value, path: &str, causes: &mut Causes) {
     check_count(TOKENS_MAX, tokens.count(), &path, causes);
 }
 
-fn check_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
+fn check_list_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
     check_count(items_max, list.as_array().map_or(0, Vec::len), path, causes);
 }
 
 /// The number of strings, numbers, lists and objects in `value`. `value` itself counts too.
 fn count_values(value: &Value) -> usize {
-    let nested: usize = match value {
+    let nested_count: usize = match value {
         Value::Array(items) => items.iter().map(count_values).sum(),
         Value::Object(members) => members.values().map(count_values).sum(),
         _ => 0,
     };
-    1 + nested
+    1 + nested_count
 }
 
 #[cfg(test)]
@@ -159,7 +160,8 @@ mod tests {
             errors_of(&with_container("volumeMounts", MOUNTS_MAX + 1))
                 .contains("spec.containers[0].volumeMounts: ")
         );
-        let with_affinity = |values: usize| json!({"affinity": {"nodeAffinity": vec![""; values]}});
+        let with_affinity =
+            |value_count: usize| json!({"affinity": {"nodeAffinity": vec![""; value_count]}});
         assert_eq!(errors_of(&with_affinity(AFFINITY_VALUES_MAX - 2)), "");
         let errors = errors_of(&with_affinity(AFFINITY_VALUES_MAX - 1));
         assert!(errors.starts_with("spec.affinity: "), "{errors}");

@@ -2,21 +2,23 @@
 
 use serde_json::{Value, json};
 
-use super::fields::each;
+use super::fields::items_with_paths;
 use super::{Causes, address, check_name};
 use crate::resource::request::names;
 
 /// The maximum number of name servers. The C library uses only the first three.
 const SERVERS_MAX: usize = 3;
+/// The maximum number of search domains.
 const SEARCHES_MAX: usize = 32;
+/// The maximum length of all search domains together, with one space between two domains.
 const SEARCH_BYTES_MAX: usize = 2048;
 
 /// Checks `dnsConfig` and `hostAliases` in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
-    for (path, alias) in each(spec, path, "hostAliases") {
+    for (path, alias) in items_with_paths(spec, path, "hostAliases") {
         let text = alias["ip"].as_str().unwrap_or_default();
-        address::ip(&json!(text), &format!("{path}.ip"), causes);
-        for (path, name) in each(alias, &path, "hostnames") {
+        address::check_ip(&json!(text), &format!("{path}.ip"), causes);
+        for (path, name) in items_with_paths(alias, &path, "hostnames") {
             let name = name.as_str().unwrap_or_default();
             check_name(causes, path, name, names::dns_subdomain);
         }
@@ -36,17 +38,17 @@ fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
             return causes.required(format!("{path}.nameservers"), detail);
         }
     }
-    let servers = each(config, &path, "nameservers");
+    let servers = items_with_paths(config, &path, "nameservers");
     if servers.len() > SERVERS_MAX {
         let detail = format!("must not have more than {SERVERS_MAX} nameservers");
         let path = format!("{path}.nameservers");
         causes.invalid(path, &config["nameservers"], &detail);
     }
     for (path, server) in servers {
-        address::ip(server, &path, causes);
+        address::check_ip(server, &path, causes);
     }
     check_searches(config, &path, causes);
-    for (path, option) in each(config, &path, "options") {
+    for (path, option) in items_with_paths(config, &path, "options") {
         if option["name"].as_str().unwrap_or_default().is_empty() {
             causes.required(path, "must not be empty");
         }
@@ -54,12 +56,12 @@ fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn check_searches(config: &Value, path: &str, causes: &mut Causes) {
-    let searches = each(config, path, "searches");
+    let searches = items_with_paths(config, path, "searches");
     let texts = searches.iter().filter_map(|(_, text)| text.as_str());
-    let bytes: usize = texts.map(|text| text.len() + 1).sum();
+    let bytes_with_spaces: usize = texts.map(|text| text.len() + 1).sum();
     let problem = if searches.len() > SEARCHES_MAX {
         format!("must not have more than {SEARCHES_MAX} search paths")
-    } else if bytes > SEARCH_BYTES_MAX + 1 {
+    } else if bytes_with_spaces > SEARCH_BYTES_MAX + 1 {
         format!(
             "must not have more than {SEARCH_BYTES_MAX} characters (including spaces) in the search list"
         )
@@ -71,7 +73,7 @@ fn check_searches(config: &Value, path: &str, causes: &mut Causes) {
     }
     for (path, search) in searches {
         let text = search.as_str().unwrap_or_default();
-        // One dot at the end is fine.
+        // A trailing dot is allowed. It marks a fully qualified name.
         let text = text
             .strip_suffix('.')
             .filter(|rest| !rest.is_empty())
@@ -85,11 +87,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_alias_has_an_address_and_names() {
-        let good = json!({"ip": "10.0.0.1", "hostnames": ["a", "b.example"]});
-        let bad = json!({"hostnames": ["a b"]});
+    fn a_host_alias_needs_a_valid_address_and_valid_names() {
+        let valid = json!({"ip": "10.0.0.1", "hostnames": ["a", "b.example"]});
+        let invalid = json!({"hostnames": ["a b"]});
         let mut causes = Causes::default();
-        check(&json!({"hostAliases": [good, bad]}), "spec", &mut causes);
+        check(
+            &json!({"hostAliases": [valid, invalid]}),
+            "spec",
+            &mut causes,
+        );
         let causes = causes.to_json();
         let fields: Vec<_> = causes
             .as_array()
@@ -105,7 +111,7 @@ mod tests {
 
     #[test]
     fn missing_name_servers_and_invalid_addresses_or_names_are_refused() {
-        let fields = |policy: &str, config: Value| {
+        let invalid_fields = |policy: &str, config: Value| {
             let mut causes = Causes::default();
             let spec = json!({"dnsPolicy": policy, "dnsConfig": config});
             check(&spec, "spec", &mut causes);
@@ -114,18 +120,21 @@ mod tests {
             let texts = fields.map(|cause| cause["field"].as_str().unwrap().to_owned());
             texts.collect::<Vec<_>>()
         };
-        let none = [""; 0];
-        assert_eq!(fields("ClusterFirst", Value::Null), none);
-        assert_eq!(fields("None", Value::Null), ["spec.dnsConfig"]);
-        assert_eq!(fields("None", json!({})), ["spec.dnsConfig.nameservers"]);
-        let good = json!({"nameservers": ["1.1.1.1", "::1"], "searches": ["a.example.", "b"], "options": [{"name": "rotate"}]});
-        assert_eq!(fields("None", good), none);
-        let bad = json!({"nameservers": ["dns.example"], "searches": ["a b"], "options": [{"value": "2"}]});
+        let no_errors = [""; 0];
+        assert_eq!(invalid_fields("ClusterFirst", Value::Null), no_errors);
+        assert_eq!(invalid_fields("None", Value::Null), ["spec.dnsConfig"]);
+        assert_eq!(
+            invalid_fields("None", json!({})),
+            ["spec.dnsConfig.nameservers"]
+        );
+        let valid = json!({"nameservers": ["1.1.1.1", "::1"], "searches": ["a.example.", "b"], "options": [{"name": "rotate"}]});
+        assert_eq!(invalid_fields("None", valid), no_errors);
+        let invalid = json!({"nameservers": ["dns.example"], "searches": ["a b"], "options": [{"value": "2"}]});
         let expected = ["nameservers[0]", "searches[0]", "options[0]"];
         let expected = expected.map(|field| format!("spec.dnsConfig.{field}"));
-        assert_eq!(fields("Default", bad), expected);
-        let many = json!({"nameservers": vec!["1.1.1.1"; 4], "searches": vec!["a"; 33]});
+        assert_eq!(invalid_fields("Default", invalid), expected);
+        let too_many = json!({"nameservers": vec!["1.1.1.1"; 4], "searches": vec!["a"; 33]});
         let expected = ["spec.dnsConfig.nameservers", "spec.dnsConfig.searches"];
-        assert_eq!(fields("Default", many), expected);
+        assert_eq!(invalid_fields("Default", too_many), expected);
     }
 }

@@ -1,114 +1,126 @@
-//! Validates changes of an existing pod: almost nothing may change.
+//! Validates updates of an existing pod. Only a few fields of its spec may change.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Causes, address, at_most};
-use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
+use super::{Causes, address, check_count};
+use crate::resource::schema::json::{is_non_empty_list, items_mut, non_empty_str};
 
 const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// A pod has one IPv4 and one IPv6 address, as in Kubernetes. A node keeps the NetworkPolicy rules for each address.
+/// A pod has at most one IPv4 and one IPv6 address, as in Kubernetes. The limit matters because a node stores
+/// NetworkPolicy rules for each address.
 const POD_ADDRESSES_MAX: usize = 2;
 
 /// Checks the IP addresses that a client changes in a pod's status. These addresses become endpoints, so the rules for
 /// endpoints apply. Unchanged addresses are not checked, because a node with `--runtime process` may have given the pod
 /// a loopback address.
 pub(crate) fn check_addresses(new: &Value, current: &Value, causes: &mut Causes) {
-    let (status, old) = (&new["status"], &current["status"]);
-    if status["podIP"] != old["podIP"] && non_empty_str(&status["podIP"]).is_some() {
-        address::destination(&status["podIP"], "status.podIP", causes);
+    let (status, old_status) = (&new["status"], &current["status"]);
+    if status["podIP"] != old_status["podIP"] && non_empty_str(&status["podIP"]).is_some() {
+        address::check_destination(&status["podIP"], "status.podIP", causes);
     }
-    if status["podIPs"] != old["podIPs"] {
+    if status["podIPs"] != old_status["podIPs"] {
         let count = status["podIPs"].as_array().map_or(0, Vec::len);
-        at_most(POD_ADDRESSES_MAX, count, "status.podIPs", causes);
+        check_count(POD_ADDRESSES_MAX, count, "status.podIPs", causes);
         let pod_ips = status["podIPs"].as_array().into_iter().flatten();
         for (index, pod_ip) in pod_ips.enumerate() {
-            address::destination(&pod_ip["ip"], &format!("status.podIPs[{index}].ip"), causes);
+            address::check_destination(
+                &pod_ip["ip"],
+                &format!("status.podIPs[{index}].ip"),
+                causes,
+            );
         }
     }
 }
 
 /// Validates a change of a Pod from `current` to `new`.
 pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {
-    let (spec, old) = (&new["spec"], &current["spec"]);
+    let (spec, old_spec) = (&new["spec"], &current["spec"]);
     for list in ["containers", "initContainers"] {
-        if length(&spec[list]) != length(&old[list]) {
+        if list_length(&spec[list]) != list_length(&old_spec[list]) {
             let detail = "pod updates may not add or remove containers";
             causes.forbidden(format!("spec.{list}"), detail);
             return;
         }
     }
-    check_deadline(spec, old, causes);
-    check_tolerations(spec, old, causes);
-    check_gates(spec, old, causes);
-    if with_mutable_fields(spec, old) != *spec {
+    check_deadline(spec, old_spec, causes);
+    check_tolerations(spec, old_spec, causes);
+    check_gates(spec, old_spec, causes);
+    if with_mutable_fields(spec, old_spec) != *spec {
         causes.forbidden("spec", IMMUTABLE_SPEC_ERROR);
     }
 }
 
-/// Copies the mutable fields of `spec` into a clone of `old`. The result equals `spec` if no other field has changed.
-fn with_mutable_fields(spec: &Value, old: &Value) -> Value {
-    let mut allowed = old.clone();
+/// Copies the mutable fields of `spec` into a clone of `old_spec`. The result equals `spec` if no other field has
+/// changed.
+fn with_mutable_fields(spec: &Value, old_spec: &Value) -> Value {
+    let mut allowed_spec = old_spec.clone();
     for field in ["activeDeadlineSeconds", "tolerations"] {
         if spec[field].is_null() {
-            if let Some(members) = allowed.as_object_mut() {
+            if let Some(members) = allowed_spec.as_object_mut() {
                 members.remove(field);
             }
         } else {
-            allowed[field] = spec[field].clone();
+            allowed_spec[field] = spec[field].clone();
         }
     }
-    if is_non_empty_list(&old["schedulingGates"]) {
-        allow_scheduling_changes(&mut allowed, spec, old);
+    if is_non_empty_list(&old_spec["schedulingGates"]) {
+        allow_scheduling_changes(&mut allowed_spec, spec, old_spec);
     }
     let grace_field = "terminationGracePeriodSeconds";
-    if old[grace_field].as_i64().is_some_and(|seconds| seconds < 0) && spec[grace_field] == 1 {
-        allowed[grace_field] = spec[grace_field].clone();
+    if old_spec[grace_field]
+        .as_i64()
+        .is_some_and(|seconds| seconds < 0)
+        && spec[grace_field] == 1
+    {
+        allowed_spec[grace_field] = spec[grace_field].clone();
     }
     for list in ["containers", "initContainers"] {
         let new_containers = spec[list].as_array().into_iter().flatten();
-        for (container, new) in items(&mut allowed, list).zip(new_containers) {
+        for (container, new) in items_mut(&mut allowed_spec, list).zip(new_containers) {
             container["image"] = new["image"].clone();
         }
     }
-    allowed
+    allowed_spec
 }
 
-/// Copies into `allowed` the changes that are allowed while a pod has scheduling gates. A client may remove gates, and
-/// may further restrict the nodes on which the pod can run.
-fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
-    let copy_field =
-        |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
-            (Some(value), Some(members)) => drop(members.insert(field.to_owned(), value.clone())),
-            (None, Some(members)) => drop(members.remove(field)),
-            _ => {}
-        };
-    copy_field(allowed, "schedulingGates");
-    let mut old_selector = old["nodeSelector"].as_object().into_iter().flatten();
+/// Copies into `allowed_spec` the changes that are allowed while a pod has scheduling gates. A client may remove gates,
+/// and may further restrict the nodes on which the pod can run.
+fn allow_scheduling_changes(allowed_spec: &mut Value, spec: &Value, old_spec: &Value) {
+    let copy_field = |allowed_spec: &mut Value, field: &str| match (
+        spec.get(field),
+        allowed_spec.as_object_mut(),
+    ) {
+        (Some(value), Some(members)) => drop(members.insert(field.to_owned(), value.clone())),
+        (None, Some(members)) => drop(members.remove(field)),
+        _ => {}
+    };
+    copy_field(allowed_spec, "schedulingGates");
+    let mut old_selector = old_spec["nodeSelector"].as_object().into_iter().flatten();
     if old_selector.all(|(key, value)| spec["nodeSelector"][key] == *value) {
-        copy_field(allowed, "nodeSelector");
+        copy_field(allowed_spec, "nodeSelector");
     }
     let required_affinity_path =
         "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
-    if old
+    if old_spec
         .pointer(required_affinity_path)
         .is_none_or(Value::is_null)
     {
         let pod_affinities = |spec: &Value| {
             ["podAffinity", "podAntiAffinity"].map(|kind| spec["affinity"][kind].clone())
         };
-        if pod_affinities(spec) == pod_affinities(old) {
-            copy_field(allowed, "affinity");
+        if pod_affinities(spec) == pod_affinities(old_spec) {
+            copy_field(allowed_spec, "affinity");
         }
     }
 }
 
-fn check_gates(spec: &Value, old: &Value, causes: &mut Causes) {
-    let old_gates = old["schedulingGates"].as_array();
+fn check_gates(spec: &Value, old_spec: &Value, causes: &mut Causes) {
+    let old_gates = old_spec["schedulingGates"].as_array();
     for gate in spec["schedulingGates"].as_array().into_iter().flatten() {
         if !old_gates.is_some_and(|old_gates| old_gates.contains(gate)) {
             let name = gate["name"].as_str().unwrap_or_default();
@@ -120,42 +132,44 @@ fn check_gates(spec: &Value, old: &Value, causes: &mut Causes) {
     }
 }
 
-fn check_deadline(spec: &Value, old: &Value, causes: &mut Causes) {
-    let (new, old) = (
+fn check_deadline(spec: &Value, old_spec: &Value, causes: &mut Causes) {
+    let (new_value, old_value) = (
         &spec["activeDeadlineSeconds"],
-        &old["activeDeadlineSeconds"],
+        &old_spec["activeDeadlineSeconds"],
     );
-    let Some(before) = old.as_i64() else { return };
-    match new.as_i64() {
+    let Some(before) = old_value.as_i64() else {
+        return;
+    };
+    match new_value.as_i64() {
         None => {
             let detail = "must not update from a positive integer to nil value";
-            causes.invalid("spec.activeDeadlineSeconds", new, detail);
+            causes.invalid("spec.activeDeadlineSeconds", new_value, detail);
         }
         Some(after) if after > before => {
             let detail = format!("must be less than or equal to previous value ({before})");
-            causes.invalid("spec.activeDeadlineSeconds", new, &detail);
+            causes.invalid("spec.activeDeadlineSeconds", new_value, &detail);
         }
         Some(_) => {}
     }
 }
 
-fn check_tolerations(spec: &Value, old: &Value, causes: &mut Causes) {
+fn check_tolerations(spec: &Value, old_spec: &Value, causes: &mut Causes) {
     // Only `tolerationSeconds` may change; the other fields identify a toleration.
-    let identity = |toleration: &Value| {
+    let identity_of = |toleration: &Value| {
         ["key", "operator", "value", "effect"].map(|field| toleration[field].to_string())
     };
     let identities = |spec: &Value| -> BTreeSet<[String; 4]> {
         let tolerations = spec["tolerations"].as_array().into_iter().flatten();
-        tolerations.map(identity).collect()
+        tolerations.map(identity_of).collect()
     };
-    // Sets keep this check fast. Each list of tolerations may fill a whole request.
-    if !identities(old).is_subset(&identities(spec)) {
+    // Each list of tolerations may be as large as a whole request, so this check compares sets instead of all pairs.
+    if !identities(old_spec).is_subset(&identities(spec)) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         causes.forbidden("spec.tolerations", detail);
     }
 }
 
-fn length(list: &Value) -> usize {
+fn list_length(list: &Value) -> usize {
     list.as_array().map_or(0, Vec::len)
 }
 
@@ -204,8 +218,8 @@ mod tests {
     }
 
     #[test]
-    fn only_few_fields_may_change() {
-        let added = json!([{"key": "a", "operator": "Exists", "tolerationSeconds": 3}, {"key": "b", "operator": "Exists"}]);
+    fn only_a_few_fields_may_change() {
+        let more_tolerations = json!([{"key": "a", "operator": "Exists", "tolerationSeconds": 3}, {"key": "b", "operator": "Exists"}]);
         let cases: [(&str, Value, &[&str]); 10] = [
             ("nodeName", json!("n1"), &[]),
             ("containers", json!([{"name": "c", "image": "i:2"}]), &[]),
@@ -221,7 +235,7 @@ mod tests {
                 json!(15),
                 &["spec.activeDeadlineSeconds"],
             ),
-            ("tolerations", added, &[]),
+            ("tolerations", more_tolerations, &[]),
             ("tolerations", json!([]), &["spec.tolerations"]),
             ("nodeName", json!("n2"), &["spec"]),
             ("priority", json!(1), &["spec"]),

@@ -13,8 +13,8 @@ use crate::resource::schema::quantity::Quantity;
 /// Resources that are measured in bytes. A fraction is probably a mistake: `300m` means 0.3 bytes, not 300 megabytes.
 const COUNTED_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
-/// Adds the warnings of the container at `path`.
-pub(crate) fn container(container: &Value, path: &str, warnings: &mut Vec<String>) {
+/// Adds warnings about the container at `path` to `warnings`.
+pub(crate) fn check_container(container: &Value, path: &str, warnings: &mut Vec<String>) {
     for field in ["limits", "requests"] {
         for name in COUNTED_IN_BYTES {
             let amount = container["resources"][field][name].as_str();
@@ -28,18 +28,19 @@ pub(crate) fn container(container: &Value, path: &str, warnings: &mut Vec<String
             }
         }
     }
-    let mut seen = BTreeSet::new();
+    let mut seen_names = BTreeSet::new();
     let variables = container["env"].as_array().into_iter().flatten();
     for (index, variable) in variables.enumerate() {
         let Some(name) = non_empty_str(&variable["name"]) else {
             continue;
         };
-        // `PATH=$(PATH):/more` extends the first definition and does not hide it.
+        // `PATH=$(PATH):/more` extends the previous definition of `PATH`, so it does not count as hiding that
+        // definition.
         let extends_previous = variable["value"].as_str().is_some_and(|value| {
             let reference = format!("$({name})");
             value != reference && value.contains(&reference)
         });
-        if !seen.insert(name) && !extends_previous {
+        if !seen_names.insert(name) && !extends_previous {
             warnings.push(format!(
                 "{path}.env[{index}]: hides previous definition of {name:?}"
             ));
@@ -62,7 +63,7 @@ mod tests {
                           "requests": {"memory": "1500m", "ephemeral-storage": "4Ei"}},
         });
         let mut warnings = Vec::new();
-        container(&object, "spec.containers[0]", &mut warnings);
+        check_container(&object, "spec.containers[0]", &mut warnings);
         assert_eq!(
             warnings,
             [

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use super::fields::one_of;
+use super::fields::check_one_of;
 
 /// The built-in classes for system pods, as (name, priority, description). All other classes must have a lower
 /// priority.
@@ -21,24 +21,25 @@ pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
 ];
 
 /// The highest priority that a user may define, as in Kubernetes.
-const VALUE_MAX: i64 = 1_000_000_000;
+const USER_PRIORITY_MAX: i64 = 1_000_000_000;
 
-/// `scheduling.k8s.io/v1 PriorityClass`.
+/// Validates a `scheduling.k8s.io/v1 PriorityClass`.
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let value = object["value"].as_i64().unwrap_or(0);
-    let is_system_class = SYSTEM_CLASSES.iter().any(|(known, priority, _)| {
-        *known == name && i64::from(*priority) == value && object["globalDefault"] != true
+    let is_system_class = SYSTEM_CLASSES.iter().any(|(class_name, priority, _)| {
+        *class_name == name && i64::from(*priority) == value && object["globalDefault"] != true
     });
     if name.starts_with("system-") && !is_system_class {
         let detail = "priority class names with 'system-' prefix are reserved for system use only";
         causes.forbidden("metadata.name", detail);
-    } else if value > VALUE_MAX && !is_system_class {
-        let detail = format!("maximum allowed value of a user defined priority is {VALUE_MAX}");
+    } else if value > USER_PRIORITY_MAX && !is_system_class {
+        let detail =
+            format!("maximum allowed value of a user defined priority is {USER_PRIORITY_MAX}");
         causes.forbidden("value", &detail);
     }
     let policies = ["PreemptLowerPriority", "Never"];
-    one_of(object, "", "preemptionPolicy", &policies, causes);
+    check_one_of(object, "", "preemptionPolicy", &policies, causes);
 }
 
 /// Checks that `value` and `preemptionPolicy` do not change, because existing pods hold copies of these fields.
@@ -61,7 +62,7 @@ mod tests {
 
     #[test]
     fn the_highest_priorities_are_reserved_for_system_classes() {
-        let check = |name: &str, value: i64| {
+        let invalid_fields = |name: &str, value: i64| {
             let mut causes = Causes::default();
             super::check(
                 &json!({"metadata": {"name": name}, "value": value}),
@@ -72,12 +73,12 @@ mod tests {
                 .map(|cause| cause.field.clone())
                 .collect::<Vec<_>>()
         };
-        assert_eq!(check("high", VALUE_MAX), [""; 0]);
-        assert_eq!(check("high", VALUE_MAX + 1), ["value"]);
-        assert_eq!(check("system-mine", 1), ["metadata.name"]);
-        assert_eq!(check("system-node-critical", 1), ["metadata.name"]);
+        assert_eq!(invalid_fields("high", USER_PRIORITY_MAX), [""; 0]);
+        assert_eq!(invalid_fields("high", USER_PRIORITY_MAX + 1), ["value"]);
+        assert_eq!(invalid_fields("system-mine", 1), ["metadata.name"]);
+        assert_eq!(invalid_fields("system-node-critical", 1), ["metadata.name"]);
         for (name, value, _) in SYSTEM_CLASSES {
-            assert_eq!(check(name, value.into()), [""; 0]);
+            assert_eq!(invalid_fields(name, value.into()), [""; 0]);
         }
     }
 }

@@ -4,14 +4,14 @@ use serde_json::{Value, json};
 
 use super::Causes;
 use crate::resource::request::names;
-use crate::resource::schema::json::{items, non_empty_str};
+use crate::resource::schema::json::{items_mut, non_empty_str};
 
-const GROUP: &str = "rbac.authorization.k8s.io";
-/// The maximum size of an `aggregationRule`, in bytes of JSON. Its selectors are compared with all ClusterRoles after
-/// each change of a ClusterRole. A typical selector has 80 bytes.
+const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
+/// The maximum size of an `aggregationRule`, in bytes of JSON. After each change of a ClusterRole, the rule's selectors
+/// are compared with all ClusterRoles. A typical selector has 80 bytes.
 const AGGREGATION_BYTES_MAX: usize = 8 << 10;
 
-/// `rbac.authorization.k8s.io/v1 Role` and `ClusterRole`.
+/// Validates a `rbac.authorization.k8s.io/v1 Role` or `ClusterRole`.
 pub(crate) fn role(object: &Value, causes: &mut Causes) {
     let bytes = object["aggregationRule"].to_string().len();
     if bytes > AGGREGATION_BYTES_MAX {
@@ -55,34 +55,34 @@ pub(crate) fn role(object: &Value, causes: &mut Causes) {
 }
 
 /// Sets the default API groups in a binding, as Kubernetes does.
-pub(crate) fn default_binding(object: &mut Value) {
+pub(crate) fn set_binding_defaults(object: &mut Value) {
     if object["roleRef"].is_object() && non_empty_str(&object["roleRef"]["apiGroup"]).is_none() {
-        object["roleRef"]["apiGroup"] = json!(GROUP);
+        object["roleRef"]["apiGroup"] = json!(RBAC_GROUP);
     }
-    let subjects = items(object, "subjects");
+    let subjects = items_mut(object, "subjects");
     for subject in subjects {
         let is_user_or_group = matches!(subject["kind"].as_str(), Some("User" | "Group"));
         if is_user_or_group && non_empty_str(&subject["apiGroup"]).is_none() {
-            subject["apiGroup"] = json!(GROUP);
+            subject["apiGroup"] = json!(RBAC_GROUP);
         }
     }
 }
 
-/// `rbac.authorization.k8s.io/v1 RoleBinding` and `ClusterRoleBinding`.
+/// Validates a `rbac.authorization.k8s.io/v1 RoleBinding` or `ClusterRoleBinding`.
 pub(crate) fn binding(object: &Value, causes: &mut Causes) {
-    let role = &object["roleRef"];
-    if role["apiGroup"] != GROUP {
-        causes.not_supported("roleRef.apiGroup", &role["apiGroup"], &[GROUP]);
+    let role_ref = &object["roleRef"];
+    if role_ref["apiGroup"] != RBAC_GROUP {
+        causes.not_supported("roleRef.apiGroup", &role_ref["apiGroup"], &[RBAC_GROUP]);
     }
     let kinds: &[&str] = if object["kind"] == "RoleBinding" {
         &["Role", "ClusterRole"]
     } else {
         &["ClusterRole"]
     };
-    if !kinds.iter().any(|kind| role["kind"] == *kind) {
-        causes.not_supported("roleRef.kind", &role["kind"], kinds);
+    if !kinds.iter().any(|kind| role_ref["kind"] == *kind) {
+        causes.not_supported("roleRef.kind", &role_ref["kind"], kinds);
     }
-    if non_empty_str(&role["name"]).is_none() {
+    if non_empty_str(&role_ref["name"]).is_none() {
         causes.required("roleRef.name", "");
     }
     let subjects = object["subjects"].as_array().into_iter().flatten();
@@ -113,8 +113,12 @@ fn check_subject(subject: &Value, path: &str, causes: &mut Causes) {
             }
         }
         "User" | "Group" => {
-            if subject["apiGroup"] != GROUP {
-                causes.not_supported(format!("{path}.apiGroup"), &subject["apiGroup"], &[GROUP]);
+            if subject["apiGroup"] != RBAC_GROUP {
+                causes.not_supported(
+                    format!("{path}.apiGroup"),
+                    &subject["apiGroup"],
+                    &[RBAC_GROUP],
+                );
             }
         }
         _ => {
@@ -137,7 +141,7 @@ mod tests {
     use crate::resource::validate::Check;
 
     fn invalid_fields(check: Check, mut object: Value) -> Vec<String> {
-        default_binding(&mut object);
+        set_binding_defaults(&mut object);
         let mut causes = Causes::default();
         check(&object, &mut causes);
         causes.iter().map(|cause| cause.field.clone()).collect()
@@ -145,22 +149,26 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_field() {
-        let url = json!({"verbs": ["get"], "nonResourceURLs": ["/metrics"]});
-        let pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
-        let both = json!({"verbs": ["get"], "resources": ["pods"], "nonResourceURLs": ["/"]});
-        let reader = json!({"kind": "Role", "name": "reader"});
+        let url_rule = json!({"verbs": ["get"], "nonResourceURLs": ["/metrics"]});
+        let pod_rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
+        let mixed_rule = json!({"verbs": ["get"], "resources": ["pods"], "nonResourceURLs": ["/"]});
+        let reader_role = json!({"kind": "Role", "name": "reader"});
         let binding_of = |kind: &str, role: &Value, subject: Value| json!({"kind": kind, "roleRef": role, "subjects": [subject]});
         let table: [(Check, Value, &[&str]); 9] = [
-            (role, json!({"kind": "Role", "rules": [pods]}), &[]),
-            (role, json!({"kind": "ClusterRole", "rules": [url]}), &[]),
+            (role, json!({"kind": "Role", "rules": [pod_rule]}), &[]),
             (
                 role,
-                json!({"kind": "Role", "rules": [url]}),
+                json!({"kind": "ClusterRole", "rules": [url_rule]}),
+                &[],
+            ),
+            (
+                role,
+                json!({"kind": "Role", "rules": [url_rule]}),
                 &["rules[0].nonResourceURLs"],
             ),
             (
                 role,
-                json!({"kind": "ClusterRole", "rules": [both]}),
+                json!({"kind": "ClusterRole", "rules": [mixed_rule]}),
                 &["rules[0].nonResourceURLs"],
             ),
             (
@@ -170,21 +178,25 @@ mod tests {
             ),
             (
                 binding,
-                binding_of("RoleBinding", &reader, json!({"kind": "User", "name": "a"})),
+                binding_of(
+                    "RoleBinding",
+                    &reader_role,
+                    json!({"kind": "User", "name": "a"}),
+                ),
                 &[],
             ),
             (
                 binding,
                 binding_of(
                     "ClusterRoleBinding",
-                    &reader,
+                    &reader_role,
                     json!({"kind": "Group", "name": "a"}),
                 ),
                 &["roleRef.kind"],
             ),
             (
                 binding,
-                binding_of("RoleBinding", &reader, json!({"kind": "Robot"})),
+                binding_of("RoleBinding", &reader_role, json!({"kind": "Robot"})),
                 &["subjects[0].name", "subjects[0].kind"],
             ),
             (

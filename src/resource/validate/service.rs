@@ -1,15 +1,16 @@
 //! Validates Services, with the same rules and error messages as Kubernetes.
 //!
-//! This file does not check whether an address or a port is free. `plan/allocation.rs` checks that during allocation.
+//! This file does not check whether an address or a port is free. `plan/allocation.rs` does that check when it
+//! allocates the address or port.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde_json::{Map, Value, json};
 
-use super::container::{port_number, port_number_or_name};
-use super::fields::{each, one_of};
-use super::{Causes, address, at_most, check_name, labels};
+use super::container::{check_port_number, check_port_number_or_name};
+use super::fields::{check_one_of, items_with_paths};
+use super::{Causes, address, check_count, check_labels, check_name};
 use crate::resource::defaults::service::{has_health_check, is_externally_accessible};
 use crate::resource::limits::SELECTOR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
@@ -21,13 +22,13 @@ const AFFINITY_SECONDS_MAX: i64 = 86_400;
 
 /// The limit for a Service's number of ports multiplied by its number of addresses. Every node has a rule for each
 /// pair of address and port.
-const ADDRESS_PORTS_MAX: usize = 1_024;
+const ADDRESS_PORT_PAIRS_MAX: usize = 1_024;
 
-/// `v1 Service`.
+/// Validates a `v1 Service`.
 pub(crate) fn service(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let types = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
-    one_of(spec, "spec", "type", &types, causes);
+    check_one_of(spec, "spec", "type", &types, causes);
     match spec["type"].as_str() {
         Some("ExternalName") => check_external_name(spec, causes),
         Some("LoadBalancer" | "NodePort") if is_headless(spec) => {
@@ -38,50 +39,52 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
         _ => check_cluster_ips(spec, causes),
     }
     check_ports(spec, causes);
-    labels(&spec["selector"], "spec.selector", causes);
+    check_labels(&spec["selector"], "spec.selector", causes);
     let label_count = spec["selector"].as_object().map_or(0, Map::len);
-    at_most(
+    check_count(
         SELECTOR_REQUIREMENTS_MAX,
         label_count,
         "spec.selector",
         causes,
     );
     check_session_affinity(spec, causes);
-    for (path, address) in each(spec, "spec", "externalIPs") {
-        address::destination(address, &path, causes);
+    for (path, address) in items_with_paths(spec, "spec", "externalIPs") {
+        address::check_destination(address, &path, causes);
     }
     check_traffic_policies(spec, causes);
     check_load_balancer(object, causes);
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);
     let balancer_ips = &object["status"]["loadBalancer"]["ingress"];
-    let addresses = 1 + count(&spec["externalIPs"]) + count(balancer_ips);
-    let port_count = addresses * count(&spec["ports"]);
-    if port_count > ADDRESS_PORTS_MAX {
-        let detail =
-            format!("may have at most {ADDRESS_PORTS_MAX} ports; a port counts once per address");
-        causes.invalid("spec.ports", &json!(port_count), &detail);
+    // The 1 is for the cluster IP.
+    let address_count = 1 + count(&spec["externalIPs"]) + count(balancer_ips);
+    let pair_count = address_count * count(&spec["ports"]);
+    if pair_count > ADDRESS_PORT_PAIRS_MAX {
+        let detail = format!(
+            "may have at most {ADDRESS_PORT_PAIRS_MAX} ports; a port counts once per address"
+        );
+        causes.invalid("spec.ports", &json!(pair_count), &detail);
     }
 }
 
 /// Validates a change of a Service. An allocated address cannot change, unless the type changes from or to
 /// ExternalName.
 pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) {
-    let (spec, before) = (&new["spec"], &current["spec"]);
+    let (spec, old_spec) = (&new["spec"], &current["spec"]);
     let is_external_name = |spec: &Value| spec["type"] == "ExternalName";
-    let has_no_cluster_ip = is_external_name(spec) || is_external_name(before);
-    let stays_headless = is_headless(spec) && is_headless(before);
+    let has_no_cluster_ip = is_external_name(spec) || is_external_name(old_spec);
+    let stays_headless = is_headless(spec) && is_headless(old_spec);
     if !has_no_cluster_ip && !stays_headless {
-        check_unchanged(spec, before, "clusterIPs", causes);
-        check_unchanged(spec, before, "ipFamilies", causes);
+        check_unchanged(spec, old_spec, "clusterIPs", causes);
+        check_unchanged(spec, old_spec, "ipFamilies", causes);
     }
-    let holds_for_both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(before);
+    let holds_for_both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(old_spec);
     if holds_for_both(has_health_check)
-        && spec["healthCheckNodePort"] != before["healthCheckNodePort"]
+        && spec["healthCheckNodePort"] != old_spec["healthCheckNodePort"]
     {
         causes.forbidden("spec.healthCheckNodePort", "field is immutable");
     }
     if holds_for_both(|spec| spec["type"] == "LoadBalancer")
-        && spec["loadBalancerClass"] != before["loadBalancerClass"]
+        && spec["loadBalancerClass"] != old_spec["loadBalancerClass"]
     {
         let detail = "may not change once set";
         causes.invalid("spec.loadBalancerClass", &spec["loadBalancerClass"], detail);
@@ -90,9 +93,9 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
 
 /// Checks that the values in the list `spec[field]` do not change. A client may add a second value, and may remove the
 /// second value if `ipFamilyPolicy` is `SingleStack`.
-fn check_unchanged(spec: &Value, before: &Value, field: &str, causes: &mut Causes) {
+fn check_unchanged(spec: &Value, old_spec: &Value, field: &str, causes: &mut Causes) {
     let list = |spec: &Value| spec[field].as_array().cloned().unwrap_or_default();
-    let (new_values, old_values) = (list(spec), list(before));
+    let (new_values, old_values) = (list(spec), list(old_spec));
     for (index, value) in old_values.iter().enumerate() {
         let path = format!("spec.{field}[{index}]");
         match new_values.get(index) {
@@ -101,7 +104,7 @@ fn check_unchanged(spec: &Value, before: &Value, field: &str, causes: &mut Cause
                 let detail = format!("must be 'SingleStack' to release the second of {field}");
                 causes.invalid("spec.ipFamilyPolicy", &spec["ipFamilyPolicy"], &detail);
             }
-            Some(other) if other != value => {
+            Some(new_value) if new_value != value => {
                 causes.invalid(path, &spec[field], "may not change once set");
             }
             _ => {}
@@ -131,9 +134,9 @@ fn check_external_name(spec: &Value, causes: &mut Causes) {
 /// Validates the Service's cluster IPs and their IP families.
 fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
     const POLICIES: [&str; 3] = ["PreferDualStack", "RequireDualStack", "SingleStack"];
-    one_of(spec, "spec", "ipFamilyPolicy", &POLICIES, causes);
+    check_one_of(spec, "spec", "ipFamilyPolicy", &POLICIES, causes);
     let mut families = BTreeSet::new();
-    for (path, family) in each(spec, "spec", "ipFamilies") {
+    for (path, family) in items_with_paths(spec, "spec", "ipFamilies") {
         if family != "IPv4" && family != "IPv6" {
             causes.not_supported(path, family, &["IPv4", "IPv6"]);
         } else if !families.insert(family.as_str()) {
@@ -153,22 +156,22 @@ fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
         }
         return;
     }
-    let mut seen = BTreeSet::new();
+    let mut seen_families = BTreeSet::new();
     for (index, value) in list.iter().enumerate() {
         let path = format!("spec.clusterIPs[{index}]");
-        let Some(address) = address::ip(value, &path, causes) else {
+        let Some(address) = address::check_ip(value, &path, causes) else {
             continue;
         };
-        let family = family(address);
-        if !seen.insert(family) {
+        let family = family_of(address);
+        if !seen_families.insert(family) {
             let detail = "may specify no more than one IP for each IP family";
             causes.invalid("spec.clusterIPs", &spec["clusterIPs"], detail);
         }
-        let declared = &spec["ipFamilies"][index];
-        if !declared.is_null() && declared != family {
+        let declared_family = &spec["ipFamilies"][index];
+        if !declared_family.is_null() && declared_family != family {
             let detail = format!(
                 "expected an {} value",
-                declared.as_str().unwrap_or_default()
+                declared_family.as_str().unwrap_or_default()
             );
             causes.invalid(path, value, &detail);
         }
@@ -176,12 +179,12 @@ fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
 }
 
 /// The address's family, as in `spec.ipFamilies`.
-pub(crate) fn family(address: IpAddr) -> &'static str {
+pub(crate) fn family_of(address: IpAddr) -> &'static str {
     if address.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
 fn check_ports(spec: &Value, causes: &mut Causes) {
-    let ports = each(spec, "spec", "ports");
+    let ports = items_with_paths(spec, "spec", "ports");
     if ports.is_empty() && !is_headless(spec) && spec["type"] != "ExternalName" {
         causes.required("spec.ports", "");
     }
@@ -202,9 +205,9 @@ fn check_ports(spec: &Value, causes: &mut Causes) {
         if port["port"].is_null() {
             causes.required(format!("{path}.port"), "");
         }
-        port_number(&port["port"], &format!("{path}.port"), causes);
-        one_of(port, path, "protocol", &PROTOCOLS, causes);
-        port_number_or_name(&port["targetPort"], &format!("{path}.targetPort"), causes);
+        check_port_number(&port["port"], &format!("{path}.port"), causes);
+        check_one_of(port, path, "protocol", &PROTOCOLS, causes);
+        check_port_number_or_name(&port["targetPort"], &format!("{path}.targetPort"), causes);
         if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");
             check_name(causes, path, protocol, names::qualified);
@@ -231,7 +234,7 @@ fn check_ports(spec: &Value, causes: &mut Causes) {
 
 fn check_session_affinity(spec: &Value, causes: &mut Causes) {
     let kinds = ["ClientIP", "None"];
-    one_of(spec, "spec", "sessionAffinity", &kinds, causes);
+    check_one_of(spec, "spec", "sessionAffinity", &kinds, causes);
     let seconds = &spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"];
     let is_valid = |seconds: i64| (1..=AFFINITY_SECONDS_MAX).contains(&seconds);
     if seconds.as_i64().is_some_and(|seconds| !is_valid(seconds)) {
@@ -243,24 +246,24 @@ fn check_session_affinity(spec: &Value, causes: &mut Causes) {
 
 fn check_traffic_policies(spec: &Value, causes: &mut Causes) {
     const POLICIES: [&str; 2] = ["Cluster", "Local"];
-    one_of(spec, "spec", "internalTrafficPolicy", &POLICIES, causes);
+    check_one_of(spec, "spec", "internalTrafficPolicy", &POLICIES, causes);
     let external_policy = &spec["externalTrafficPolicy"];
     if is_externally_accessible(spec) {
-        one_of(spec, "spec", "externalTrafficPolicy", &POLICIES, causes);
+        check_one_of(spec, "spec", "externalTrafficPolicy", &POLICIES, causes);
     } else if !external_policy.is_null() {
         let detail = "may only be set for externally-accessible services";
         causes.invalid("spec.externalTrafficPolicy", external_policy, detail);
     }
     let health_port = &spec["healthCheckNodePort"];
     if has_health_check(spec) {
-        port_number(health_port, "spec.healthCheckNodePort", causes);
+        check_port_number(health_port, "spec.healthCheckNodePort", causes);
     } else if health_port.as_i64().is_some_and(|port| port != 0) {
         let detail =
             "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
         causes.invalid("spec.healthCheckNodePort", health_port, detail);
     }
     let distributions = ["PreferClose"];
-    one_of(spec, "spec", "trafficDistribution", &distributions, causes);
+    check_one_of(spec, "spec", "trafficDistribution", &distributions, causes);
 }
 
 /// Validates the fields that only a Service of type LoadBalancer may have. Also validates the addresses in
@@ -283,15 +286,16 @@ fn check_load_balancer(object: &Value, causes: &mut Causes) {
     if let Some(class) = spec["loadBalancerClass"].as_str() {
         check_name(causes, "spec.loadBalancerClass", class, names::qualified);
     }
-    for (path, range) in each(spec, "spec", "loadBalancerSourceRanges") {
-        // Spaces around a range are allowed, because this field used to be a list in an annotation.
+    for (path, range) in items_with_paths(spec, "spec", "loadBalancerSourceRanges") {
+        // Spaces around a range are allowed, because Kubernetes once read these ranges from a comma-separated
+        // annotation.
         let range = range.as_str().unwrap_or_default().trim();
-        address::range(range, &path, causes);
+        address::check_range(range, &path, causes);
     }
     let status = &object["status"]["loadBalancer"];
-    for (path, ingress) in each(status, "status.loadBalancer", "ingress") {
+    for (path, ingress) in items_with_paths(status, "status.loadBalancer", "ingress") {
         if non_empty_str(&ingress["ip"]).is_some() {
-            address::ip(&ingress["ip"], &format!("{path}.ip"), causes);
+            address::check_ip(&ingress["ip"], &format!("{path}.ip"), causes);
         }
         if let Some(name) = non_empty_str(&ingress["hostname"]) {
             check_name(
@@ -309,7 +313,7 @@ mod tests {
     use super::*;
     use crate::resource::defaults;
 
-    fn object(spec: &Value) -> Value {
+    fn service_with_defaults(spec: &Value) -> Value {
         let mut object = json!({ "spec": spec });
         defaults::service::service(&mut object);
         object
@@ -320,7 +324,7 @@ mod tests {
         let mut spec = json!({"ports": [{"port": 80}]});
         json_patch::merge(&mut spec, &fields);
         let mut causes = Causes::default();
-        service(&object(&spec), &mut causes);
+        service(&service_with_defaults(&spec), &mut causes);
         causes.to_string()
     }
 
@@ -482,21 +486,22 @@ mod tests {
             let mut new = current.clone();
             json_patch::merge(&mut new, &changes);
             let mut causes = Causes::default();
-            service_update(&object(&new), &object(&current), &mut causes);
+            let (new, current) = (service_with_defaults(&new), service_with_defaults(&current));
+            service_update(&new, &current, &mut causes);
             causes.to_string()
         };
         assert_eq!(errors(json!({"selector": {"a": "b"}})), "");
-        let changed =
+        let errors_for_new_ip =
             errors(json!({"clusterIP": "10.43.0.2", "clusterIPs": ["10.43.0.2", "fd00::1"]}));
         assert!(
-            changed.starts_with("spec.clusterIPs[0]: Invalid value"),
-            "{changed}"
+            errors_for_new_ip.starts_with("spec.clusterIPs[0]: Invalid value"),
+            "{errors_for_new_ip}"
         );
         let ipv4_only = json!({"clusterIPs": ["10.43.0.1"], "ipFamilies": ["IPv4"]});
         assert!(errors(ipv4_only.clone()).contains("spec.ipFamilyPolicy: Invalid value"));
-        let mut single = ipv4_only;
-        single["ipFamilyPolicy"] = json!("SingleStack");
-        assert_eq!(errors(single), "");
+        let mut single_stack = ipv4_only;
+        single_stack["ipFamilyPolicy"] = json!("SingleStack");
+        assert_eq!(errors(single_stack), "");
         assert_eq!(
             errors(
                 json!({"type": "ExternalName", "clusterIP": null, "clusterIPs": null, "ipFamilies": null})

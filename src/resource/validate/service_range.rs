@@ -19,18 +19,19 @@ pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
         causes.invalid("spec.cidrs", ranges, detail);
         return;
     }
-    let mut families = BTreeSet::new();
+    let mut seen_families = BTreeSet::new();
     for (index, range) in list.iter().enumerate() {
         let text = range.as_str().unwrap_or_default();
-        address::range(text, &format!("spec.cidrs[{index}]"), causes);
-        if !families.insert(text.contains(':')) {
+        address::check_range(text, &format!("spec.cidrs[{index}]"), causes);
+        let is_ipv6 = text.contains(':');
+        if !seen_families.insert(is_ipv6) {
             let detail = "may specify no more than one IP for each IP family";
             causes.invalid("spec.cidrs", ranges, detail);
         }
     }
 }
 
-/// Validates a change of a ServiceCIDR. A client may only add a second range.
+/// Validates a change of a ServiceCIDR. The only allowed change is to add a second range.
 pub(crate) fn service_cidr_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new_cidrs, old_cidrs) = (&new["spec"]["cidrs"], &current["spec"]["cidrs"]);
     let old_cidrs = old_cidrs.as_array().map_or(&[][..], Vec::as_slice);
@@ -42,7 +43,7 @@ pub(crate) fn service_cidr_update(new: &Value, current: &Value, causes: &mut Cau
     }
 }
 
-/// `networking.k8s.io/v1 IPAddress`.
+/// Validates a `networking.k8s.io/v1 IPAddress`.
 pub(crate) fn ip_address(object: &Value, causes: &mut Causes) {
     let parent = &object["spec"]["parentRef"];
     if parent.is_null() {

@@ -1,13 +1,13 @@
-//! Validates pod-level resources (`spec.resources`), which all containers of a pod share. The containers may not
-//! request more than the pod does.
+//! Validates pod-level resources (`spec.resources`), which all containers of a pod share. Together, the containers may
+//! not request more than the pod requests.
 
 use serde_json::Value;
 
 use super::Causes;
 use super::container;
-use super::fields::each;
-use crate::resource::admission::quota::text;
-use crate::resource::cache::pods::{Part, is_pod_level};
+use super::fields::items_with_paths;
+use crate::resource::admission::quota;
+use crate::resource::cache::pods::{AmountKind, is_pod_level};
 use crate::resource::defaults::shared::container_totals;
 use crate::resource::schema::quantity::Quantity;
 
@@ -22,31 +22,31 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         let detail = "claims may not be set for Resources at pod-level";
         causes.forbidden(format!("{path}.claims"), detail);
     }
-    for part in ["limits", "requests"] {
-        let names = resources[part].as_object().into_iter().flatten();
+    for field in ["limits", "requests"] {
+        let names = resources[field].as_object().into_iter().flatten();
         for (name, _) in names.filter(|(name, _)| !is_pod_level(name)) {
             let supported = ["cpu", "hugepages-", "memory"];
-            let path = format!("{path}.{part}[{name}]");
+            let path = format!("{path}.{field}[{name}]");
             causes.not_supported(path, &name.as_str().into(), &supported);
         }
     }
-    container::resources(resources, &path, causes);
+    container::check_resources(resources, &path, causes);
     let amount = |value: &Value| Quantity::parse(value.as_str()?).ok();
-    for (name, sum) in container_totals(spec, Part::Requests) {
+    for (name, sum) in container_totals(spec, AmountKind::Requests) {
         let request = &resources["requests"][&name];
         if amount(request).is_some_and(|request| request < sum) {
-            let sum = text(&name, sum);
+            let sum = quota::format_amount(&name, sum);
             let detail =
                 format!("must be greater than or equal to aggregate container requests of {sum}");
             causes.invalid(format!("{path}.requests[{name}]"), request, &detail);
         }
     }
-    for (path, container) in each(spec, &path, "containers") {
+    for (path, container) in items_with_paths(spec, &path, "containers") {
         let limits = &container["resources"]["limits"];
         for (name, limit) in limits.as_object().into_iter().flatten() {
             let pod_limit = &resources["limits"][name];
-            if let (Some(container_max), Some(pod_max)) = (amount(limit), amount(pod_limit))
-                && container_max > pod_max
+            if let (Some(container_amount), Some(pod_amount)) = (amount(limit), amount(pod_limit))
+                && container_amount > pod_amount
             {
                 let pod_limit = pod_limit.as_str().unwrap_or_default();
                 let detail = format!("must be less than or equal to pod limits of {pod_limit}");

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::fields::{each, one_of};
-use super::{Causes, at_most};
+use super::fields::{check_one_of, items_with_paths};
+use super::{Causes, check_count};
 use crate::resource::cache::storage::{
-    ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE, WAIT,
+    ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE_POLICY, WAIT,
 };
 use crate::resource::schema::json::{non_empty_str, remove};
 use crate::resource::schema::quantity::Quantity;
@@ -16,8 +16,8 @@ const ACCESS_MODES: [&str; 4] = [
     "ReadWriteOnce",
     "ReadWriteOncePod",
 ];
-/// The maximum length of `accessModes`; a mode may be repeated. Each mode of a claim is compared with each mode of every
-/// available volume.
+/// The maximum length of `accessModes`. The list needs a limit because a mode may be repeated, and each mode of a claim
+/// is compared with each mode of every available volume.
 const ACCESS_MODES_MAX: usize = 16;
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 /// The allowed values of [`FOLLOW`], the setting that lets a volume move to another machine together with its pods.
@@ -36,11 +36,11 @@ const NON_SOURCE_FIELDS: [&str; 9] = [
     "volumeMode",
 ];
 
-/// The maximum size of a PersistentVolume's source, and also of its `mountOptions`, in bytes of JSON. A node decodes
-/// both for each mount. The source of a typical CSI volume has less than 2 KB.
+/// The maximum size of a PersistentVolume's source, in bytes of JSON. The same limit applies to its `mountOptions`. A
+/// node decodes both fields for each mount. The source of a typical CSI volume has less than 2 KB.
 const MOUNT_FIELD_BYTES_MAX: usize = 16 << 10;
 
-/// `v1 PersistentVolume`.
+/// Validates a `v1 PersistentVolume`.
 pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_access_modes(spec, "spec", causes);
@@ -48,11 +48,11 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     if spec["capacity"]["storage"].is_null() {
         causes.required("spec.capacity", "");
     } else {
-        check_size(&spec["capacity"], "spec.capacity", causes);
+        check_storage_size(&spec["capacity"], "spec.capacity", causes);
     }
-    one_of(spec, "spec", "volumeMode", &VOLUME_MODES, causes);
+    check_one_of(spec, "spec", "volumeMode", &VOLUME_MODES, causes);
     let policies = ["Delete", "Recycle", "Retain"];
-    one_of(
+    check_one_of(
         spec,
         "spec",
         "persistentVolumeReclaimPolicy",
@@ -128,35 +128,36 @@ fn check_mount_fields(spec: &Value, causes: &mut Causes) {
     }
 }
 
+/// The names of the volume sources that are set in a PersistentVolume's spec, such as `nfs`.
 fn source_kinds(spec: &Value) -> impl Iterator<Item = &str> {
     let fields = spec.as_object().into_iter().flatten();
-    let set_fields = fields.filter(|(_, value)| !value.is_null());
-    let set_fields = set_fields.map(|(name, _)| name.as_str());
-    set_fields.filter(|name| !NON_SOURCE_FIELDS.contains(name))
+    let present_fields = fields.filter(|(_, value)| !value.is_null());
+    let present_fields = present_fields.map(|(name, _)| name.as_str());
+    present_fields.filter(|name| !NON_SOURCE_FIELDS.contains(name))
 }
 
-/// `v1 PersistentVolumeClaim`.
+/// Validates a `v1 PersistentVolumeClaim`.
 pub(crate) fn claim(object: &Value, causes: &mut Causes) {
-    claim_spec(&object["spec"], "spec", causes);
-    let follow = &object["metadata"]["annotations"][FOLLOW];
-    if !follow.is_null() && !FOLLOW_VALUES.iter().any(|allowed| follow == allowed) {
+    check_claim_spec(&object["spec"], "spec", causes);
+    let follow_value = &object["metadata"]["annotations"][FOLLOW];
+    if !follow_value.is_null() && !FOLLOW_VALUES.iter().any(|allowed| follow_value == allowed) {
         causes.not_supported(
             format!("metadata.annotations[{FOLLOW}]"),
-            follow,
+            follow_value,
             &FOLLOW_VALUES,
         );
     }
 }
 
 /// Validates the `PersistentVolumeClaimSpec` at `path`. The spec belongs to a claim or to a claim template.
-pub(crate) fn claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
+pub(crate) fn check_claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
     check_access_modes(spec, path, causes);
-    one_of(spec, path, "volumeMode", &VOLUME_MODES, causes);
+    check_one_of(spec, path, "volumeMode", &VOLUME_MODES, causes);
     let requests = &spec["resources"]["requests"];
     if requests["storage"].is_null() {
         causes.required(format!("{path}.resources[storage]"), "");
     } else {
-        check_size(requests, &format!("{path}.resources"), causes);
+        check_storage_size(requests, &format!("{path}.resources"), causes);
     }
 }
 
@@ -168,6 +169,7 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
     let mut new_immutable = new.clone();
     for field in ["volumeName", "storageClassName"] {
+        // An explicit "" counts as set.
         if non_empty_str(&current[field]).is_none() && current[field] != "" {
             remove(&mut new_immutable, field);
         }
@@ -183,17 +185,17 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
                       bound claims";
         return causes.forbidden("spec", detail);
     }
-    let storage = |spec: &Value| {
+    let requested_bytes = |spec: &Value| {
         let text = spec["resources"]["requests"]["storage"].as_str();
         text.and_then(|text| Quantity::parse(text).ok())
             .map(Quantity::value)
     };
-    if storage(new) < storage(current) {
+    if requested_bytes(new) < requested_bytes(current) {
         causes.forbidden("spec.resources.requests.storage", SHRINK_ERROR);
     }
 }
 
-/// `storage.k8s.io/v1 StorageClass`.
+/// Validates a `storage.k8s.io/v1 StorageClass`.
 pub(crate) fn class(object: &Value, causes: &mut Causes) {
     if non_empty_str(&object["provisioner"]).is_none() {
         causes.required("provisioner", "");
@@ -203,9 +205,13 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
             let allowed: &[&str] = match name.as_str() {
                 NODE_LOST => &[WAIT, RECREATE_EMPTY],
                 FOLLOW => &FOLLOW_VALUES,
-                SIZE => &[ENFORCED],
+                SIZE_POLICY => &[ENFORCED],
                 _ => {
-                    causes.not_supported("parameters", &json!(name), &[FOLLOW, NODE_LOST, SIZE]);
+                    causes.not_supported(
+                        "parameters",
+                        &json!(name),
+                        &[FOLLOW, NODE_LOST, SIZE_POLICY],
+                    );
                     continue;
                 }
             };
@@ -213,7 +219,7 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
                 causes.not_supported(format!("parameters[{name}]"), value, allowed);
             }
         }
-        if object["parameters"][SIZE] == ENFORCED && object["allowVolumeExpansion"] == true {
+        if object["parameters"][SIZE_POLICY] == ENFORCED && object["allowVolumeExpansion"] == true {
             let detail = "a volume whose size is enforced cannot grow";
             causes.forbidden("allowVolumeExpansion", detail);
         }
@@ -244,7 +250,7 @@ pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-/// `storage.k8s.io/v1 VolumeAttachment`.
+/// Validates a `storage.k8s.io/v1 VolumeAttachment`.
 pub(crate) fn attachment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     for field in ["attacher", "nodeName"] {
@@ -272,13 +278,13 @@ fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
             "at least 1 access mode is required",
         );
     }
-    at_most(
+    check_count(
         ACCESS_MODES_MAX,
         modes.len(),
         &format!("{path}.accessModes"),
         causes,
     );
-    for (path, mode) in each(spec, path, "accessModes") {
+    for (path, mode) in items_with_paths(spec, path, "accessModes") {
         if !ACCESS_MODES.iter().any(|allowed| mode == allowed) {
             causes.not_supported(path, mode, &ACCESS_MODES);
         }
@@ -289,7 +295,7 @@ fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn check_size(amounts: &Value, path: &str, causes: &mut Causes) {
+fn check_storage_size(amounts: &Value, path: &str, causes: &mut Causes) {
     let text = &amounts["storage"];
     let quantity = text.as_str().and_then(|text| Quantity::parse(text).ok());
     if quantity.is_none_or(|quantity| quantity.is_negative() || quantity.value() == 0) {
@@ -305,13 +311,13 @@ fn check_size(amounts: &Value, path: &str, causes: &mut Causes) {
 mod tests {
     use super::*;
 
-    fn messages(check: impl FnOnce(&mut Causes)) -> String {
+    fn errors_from(check: impl FnOnce(&mut Causes)) -> String {
         let mut causes = Causes::default();
         check(&mut causes);
         causes.to_string()
     }
 
-    fn spec(overrides: &Value) -> Value {
+    fn claim_with(overrides: &Value) -> Value {
         let mut spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
         json_patch::merge(&mut spec, overrides);
         json!({"spec": spec})
@@ -346,7 +352,7 @@ mod tests {
                 "spec.resources[storage]: Invalid value: \"0\"",
             ),
         ] {
-            let errors = messages(|causes| claim(&spec(&overrides), causes));
+            let errors = errors_from(|causes| claim(&claim_with(&overrides), causes));
             assert!(
                 errors.starts_with(expected) && errors.is_empty() == expected.is_empty(),
                 "{errors}"
@@ -356,32 +362,36 @@ mod tests {
 
     #[test]
     fn a_bound_claim_may_grow_but_not_change_otherwise() {
-        let mut bound = spec(&json!({"volumeName": "v", "storageClassName": "c"}));
-        bound["status"] = json!({"phase": "Bound"});
+        let mut bound_claim = claim_with(&json!({"volumeName": "v", "storageClassName": "c"}));
+        bound_claim["status"] = json!({"phase": "Bound"});
         let size = |size: &str| json!({"volumeName": "v", "storageClassName": "c", "resources": {"requests": {"storage": size}}});
         let update =
-            |new: &Value, current: &Value| messages(|causes| claim_update(new, current, causes));
-        assert_eq!(update(&spec(&size("2Gi")), &bound), "");
-        assert!(update(&spec(&size("1Mi")), &bound).contains(SHRINK_ERROR));
+            |new: &Value, current: &Value| errors_from(|causes| claim_update(new, current, causes));
+        assert_eq!(update(&claim_with(&size("2Gi")), &bound_claim), "");
+        assert!(update(&claim_with(&size("1Mi")), &bound_claim).contains(SHRINK_ERROR));
         assert!(
             update(
-                &spec(&json!({"volumeName": "w", "storageClassName": "c"})),
-                &bound
+                &claim_with(&json!({"volumeName": "w", "storageClassName": "c"})),
+                &bound_claim
             )
             .contains("immutable")
         );
         assert_eq!(
-            update(&bound, &spec(&json!({}))),
+            update(&bound_claim, &claim_with(&json!({}))),
             "",
             "a controller may fill in unset fields"
         );
         assert!(
-            update(&spec(&size("2Gi")), &spec(&json!({}))).contains("immutable"),
+            update(&claim_with(&size("2Gi")), &claim_with(&json!({}))).contains("immutable"),
             "an unbound claim cannot grow"
         );
-        let classless = spec(&json!({"storageClassName": ""}));
+        let claim_without_class = claim_with(&json!({"storageClassName": ""}));
         assert!(
-            update(&spec(&json!({"storageClassName": "c"})), &classless).contains("immutable"),
+            update(
+                &claim_with(&json!({"storageClassName": "c"})),
+                &claim_without_class
+            )
+            .contains("immutable"),
             "an explicitly empty class cannot change"
         );
     }
@@ -391,7 +401,7 @@ mod tests {
         let class = |parameters: Value| {
             let mut object = json!({"provisioner": LOCAL_PATH, "parameters": parameters, "allowVolumeExpansion": true});
             crate::resource::defaults::storage::class(&mut object);
-            messages(|causes| super::class(&object, causes))
+            errors_from(|causes| super::class(&object, causes))
         };
         assert_eq!(class(json!({NODE_LOST: RECREATE_EMPTY})), "");
         assert!(
@@ -399,10 +409,10 @@ mod tests {
                 .contains("supported values: \"wait\", \"recreate-empty\"")
         );
         assert_eq!(
-            class(json!({SIZE: ENFORCED})),
+            class(json!({SIZE_POLICY: ENFORCED})),
             "allowVolumeExpansion: Forbidden: a volume whose size is enforced cannot grow"
         );
-        assert!(class(json!({SIZE: "10Gi"})).contains("supported values: \"enforced\""));
+        assert!(class(json!({SIZE_POLICY: "10Gi"})).contains("supported values: \"enforced\""));
         assert!(
             class(json!({"pathPattern": "x"}))
                 .starts_with("parameters: Unsupported value: \"pathPattern\"")
@@ -417,9 +427,9 @@ mod tests {
             json_patch::merge(&mut spec, &overrides);
             json!({"spec": spec})
         };
-        let host = volume(json!({"hostPath": {"path": "/a"}}));
+        let host_volume = volume(json!({"hostPath": {"path": "/a"}}));
         for (object, expected) in [
-            (host.clone(), ""),
+            (host_volume.clone(), ""),
             (
                 volume(json!({})),
                 "spec: Required value: must specify a volume type",
@@ -437,25 +447,28 @@ mod tests {
                 "spec.nfs.path: Required value",
             ),
         ] {
-            let errors = messages(|causes| super::volume(&object, causes));
+            let errors = errors_from(|causes| super::volume(&object, causes));
             assert!(
                 errors.starts_with(expected) && errors.is_empty() == expected.is_empty(),
                 "{errors}"
             );
         }
-        let moved = volume(json!({"hostPath": {"path": "/b"}}));
+        let moved_volume = volume(json!({"hostPath": {"path": "/b"}}));
         assert!(
-            messages(|causes| volume_update(&moved, &host, causes))
+            errors_from(|causes| volume_update(&moved_volume, &host_volume, causes))
                 .contains("immutable after creation")
         );
-        assert_eq!(messages(|causes| volume_update(&host, &host, causes)), "");
+        assert_eq!(
+            errors_from(|causes| volume_update(&host_volume, &host_volume, causes)),
+            ""
+        );
     }
 
     #[test]
     fn the_source_of_a_volume_has_a_size_limit() {
         let path = "/".repeat(MOUNT_FIELD_BYTES_MAX);
-        let object = spec(&json!({"capacity": {"storage": "1"}, "hostPath": {"path": path}}));
-        let errors = messages(|causes| volume(&object, causes));
+        let object = claim_with(&json!({"capacity": {"storage": "1"}, "hostPath": {"path": path}}));
+        let errors = errors_from(|causes| volume(&object, causes));
         assert!(errors.contains("spec.hostPath: Too long"), "{errors}");
     }
 }

@@ -1,17 +1,17 @@
-//! Validates file modes, host path types, and user and group ids in a pod's spec. The sources and names of volumes are
-//! checked in `pod.rs`.
+//! Validates the file modes and `hostPath` fields of a pod's volumes. Also validates the user and group IDs in the
+//! pod's security contexts. The sources and names of volumes are checked in `pod.rs`.
 
 use serde_json::Value;
 
 use super::Causes;
 use super::container::check_path_length;
-use super::fields::{each, one_of};
+use super::fields::{check_one_of, items_with_paths};
 
 /// The maximum file mode. The limit catches a common mistake: writing the decimal number 600 instead of the octal 0600.
 const MODE_MAX: i64 = 0o777;
-/// Highest user or group id, as in Kubernetes.
+/// The highest user or group ID, as in Kubernetes.
 const ID_MAX: i64 = i32::MAX as i64;
-/// Types of a `hostPath`. The empty type is valid too.
+/// The allowed values of `hostPath.type`, including "".
 const HOST_PATH_TYPES: [&str; 8] = [
     "",
     "DirectoryOrCreate",
@@ -25,36 +25,36 @@ const HOST_PATH_TYPES: [&str; 8] = [
 
 /// Validates the file modes, host paths and IDs in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
-    check_ids(
+    check_user_and_group_ids(
         &spec["securityContext"],
         &format!("{path}.securityContext"),
         causes,
     );
     for list in ["containers", "initContainers"] {
-        for (path, container) in each(spec, path, list) {
+        for (path, container) in items_with_paths(spec, path, list) {
             let path = format!("{path}.securityContext");
-            check_ids(&container["securityContext"], &path, causes);
+            check_user_and_group_ids(&container["securityContext"], &path, causes);
         }
     }
-    for (path, volume) in each(spec, path, "volumes") {
+    for (path, volume) in items_with_paths(spec, path, "volumes") {
         for kind in ["configMap", "secret", "downwardAPI", "projected"] {
             let (source, path) = (&volume[kind], format!("{path}.{kind}"));
             check_mode(source, &path, "defaultMode", causes);
             check_item_modes(source, &path, causes);
-            for (path, projection) in each(source, &path, "sources") {
+            for (path, projection) in items_with_paths(source, &path, "sources") {
                 for kind in ["configMap", "secret", "downwardAPI"] {
                     check_item_modes(&projection[kind], &format!("{path}.{kind}"), causes);
                 }
             }
         }
         let path = format!("{path}.hostPath");
-        one_of(&volume["hostPath"], &path, "type", &HOST_PATH_TYPES, causes);
+        check_one_of(&volume["hostPath"], &path, "type", &HOST_PATH_TYPES, causes);
         check_path_length(&volume["hostPath"], &path, "path", causes);
     }
 }
 
 fn check_item_modes(source: &Value, path: &str, causes: &mut Causes) {
-    for (path, item) in each(source, path, "items") {
+    for (path, item) in items_with_paths(source, path, "items") {
         check_mode(item, &path, "mode", causes);
     }
 }
@@ -68,8 +68,8 @@ fn check_mode(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     }
 }
 
-fn check_ids(context: &Value, path: &str, causes: &mut Causes) {
-    let groups = each(context, path, "supplementalGroups");
+fn check_user_and_group_ids(context: &Value, path: &str, causes: &mut Causes) {
+    let groups = items_with_paths(context, path, "supplementalGroups");
     let fields = ["runAsUser", "runAsGroup", "fsGroup"];
     let single_ids = fields.map(|field| (format!("{path}.{field}"), &context[field]));
     for (path, value) in single_ids.into_iter().chain(groups) {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_are_octal_numbers() {
+    fn a_file_mode_must_be_between_0_and_octal_777() {
         let item = json!([{"key": "k", "path": "p", "mode": 0o1000}]);
         let detail = "must be a number between 0 and 0777 (octal), both inclusive";
         for (source, field) in [

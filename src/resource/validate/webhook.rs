@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use url::Url;
 
 use super::Causes;
-use super::container::port_number;
-use super::fields::{each, one_of};
+use super::container::check_port_number;
+use super::fields::{check_one_of, items_with_paths};
 use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
@@ -18,36 +18,36 @@ const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 /// The maximum timeout of a webhook, as in Kubernetes.
 const TIMEOUT_SECONDS_MAX: i64 = 30;
 
-/// `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.
+/// Validates a `MutatingWebhookConfiguration` or a `ValidatingWebhookConfiguration`.
 pub(crate) fn configuration(object: &Value, causes: &mut Causes) {
-    let mut seen = BTreeSet::new();
-    for (path, hook) in each(object, "", "webhooks") {
-        self::check_hook(hook, &path, causes);
-        if !seen.insert(hook["name"].to_string()) {
+    let mut seen_names = BTreeSet::new();
+    for (path, hook) in items_with_paths(object, "", "webhooks") {
+        check_hook(hook, &path, causes);
+        if !seen_names.insert(hook["name"].to_string()) {
             causes.duplicate(format!("{path}.name"), &hook["name"]);
         }
     }
 }
 
 fn check_hook(hook: &Value, path: &str, causes: &mut Causes) {
-    check_name(&hook["name"], &format!("{path}.name"), causes);
-    matching(hook, path, "rules", causes);
-    one_of(hook, path, "failurePolicy", &["Fail", "Ignore"], causes);
-    one_of(
+    check_hook_name(&hook["name"], &format!("{path}.name"), causes);
+    check_matching(hook, path, "rules", causes);
+    check_one_of(hook, path, "failurePolicy", &["Fail", "Ignore"], causes);
+    check_one_of(
         hook,
         path,
         "reinvocationPolicy",
         &["IfNeeded", "Never"],
         causes,
     );
-    let effects = ["None", "NoneOnDryRun"];
+    let allowed_side_effects = ["None", "NoneOnDryRun"];
     if hook["sideEffects"].is_null() {
         causes.required(
             format!("{path}.sideEffects"),
             "must specify one of None, NoneOnDryRun",
         );
     }
-    one_of(hook, path, "sideEffects", &effects, causes);
+    check_one_of(hook, path, "sideEffects", &allowed_side_effects, causes);
     let versions = &hook["admissionReviewVersions"];
     let field_path = format!("{path}.admissionReviewVersions");
     let is_supported = |version: &Value| version == "v1" || version == "v1beta1";
@@ -65,7 +65,7 @@ fn check_hook(hook: &Value, path: &str, causes: &mut Causes) {
         let detail = "the timeout value must be between 1 and 30 seconds";
         causes.invalid(format!("{path}.timeoutSeconds"), seconds, detail);
     }
-    client_config(
+    check_client_config(
         &hook["clientConfig"],
         &format!("{path}.clientConfig"),
         causes,
@@ -74,8 +74,8 @@ fn check_hook(hook: &Value, path: &str, causes: &mut Causes) {
     conditions::check(&hook["matchConditions"], &field_path, &[AUTHORIZER], causes);
 }
 
-/// Validates a name like `pods.example.com`.
-fn check_name(name: &Value, path: &str, causes: &mut Causes) {
+/// Validates a webhook's name, such as `pods.example.com`.
+fn check_hook_name(name: &Value, path: &str, causes: &mut Causes) {
     let Some(text) = non_empty_str(name) else {
         return causes.required(path, "");
     };
@@ -89,11 +89,11 @@ fn check_name(name: &Value, path: &str, causes: &mut Causes) {
 
 /// Validates the fields that decide which requests match: the rules in `matching[rules_field]`, `matchPolicy` and the
 /// selectors.
-pub(super) fn matching(matching: &Value, path: &str, rules_field: &str, causes: &mut Causes) {
-    for (path, rule) in each(matching, path, rules_field) {
-        self::check_rule(rule, &path, causes);
+pub(super) fn check_matching(matching: &Value, path: &str, rules_field: &str, causes: &mut Causes) {
+    for (path, rule) in items_with_paths(matching, path, rules_field) {
+        check_rule(rule, &path, causes);
     }
-    one_of(
+    check_one_of(
         matching,
         path,
         "matchPolicy",
@@ -103,7 +103,7 @@ pub(super) fn matching(matching: &Value, path: &str, rules_field: &str, causes: 
     for field in ["namespaceSelector", "objectSelector"] {
         let selector = &matching[field];
         if !selector.is_null()
-            && let Err(error) = Labels::of_json(selector)
+            && let Err(error) = Labels::from_json(selector)
         {
             causes.invalid(format!("{path}.{field}"), selector, &error.to_string());
         }
@@ -131,11 +131,11 @@ fn check_rule(rule: &Value, path: &str, causes: &mut Causes) {
             }
         }
     }
-    one_of(rule, path, "scope", &["*", "Cluster", "Namespaced"], causes);
+    check_one_of(rule, path, "scope", &["*", "Cluster", "Namespaced"], causes);
 }
 
 /// Validates a `clientConfig`, which gives the address of a webhook's server as either a URL or a Service.
-pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mut Causes) {
+pub(in crate::resource) fn check_client_config(config: &Value, path: &str, causes: &mut Causes) {
     let (url, service) = (&config["url"], &config["service"]);
     if url.is_null() == service.is_null() {
         causes.required(path, "exactly one of url or service is required");
@@ -160,7 +160,7 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
             causes.invalid(format!("{path}.service.path"), &service["path"], detail);
         }
         if !service["port"].is_null() {
-            port_number(&service["port"], &format!("{path}.service.port"), causes);
+            check_port_number(&service["port"], &format!("{path}.service.port"), causes);
         }
     }
     let bundle = decode_base64(&config["caBundle"]);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn webhook_that_cannot_work_is_refused() {
+    fn an_invalid_webhook_is_refused() {
         assert_eq!(invalid_fields(&json!({})), "");
         for (change, field) in [
             (json!({"name": "short.com"}), "name"),

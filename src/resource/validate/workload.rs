@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::fields::{each, one_of};
+use super::fields::{check_one_of, items_with_paths};
 use super::pod;
-use super::{Causes, annotations, check_name, labels, non_negative};
+use super::{Causes, check_annotations, check_labels, check_name, check_non_negative};
 use crate::resource::cache::templates::HASH_LABEL;
 use crate::resource::request::names;
 use crate::resource::selector::Labels;
 
-/// `apps/v1 Deployment`.
+/// Validates an `apps/v1 Deployment`.
 pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let selector = check_common_spec(spec, "deployment", causes);
@@ -20,12 +20,12 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
         );
         causes.invalid("spec.selector", &spec["selector"], &detail);
     }
-    non_negative(spec, "spec", "revisionHistoryLimit", causes);
-    check_strategy(&spec["strategy"], causes);
-    let min_ready = spec["minReadySeconds"].as_i64().unwrap_or(0);
+    check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
+    check_deployment_strategy(&spec["strategy"], causes);
+    let min_ready_seconds = spec["minReadySeconds"].as_i64().unwrap_or(0);
     if spec["progressDeadlineSeconds"]
         .as_i64()
-        .is_some_and(|deadline| deadline <= min_ready)
+        .is_some_and(|deadline| deadline <= min_ready_seconds)
     {
         let value = &spec["progressDeadlineSeconds"];
         causes.invalid(
@@ -36,7 +36,7 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// `apps/v1 ReplicaSet`.
+/// Validates an `apps/v1 ReplicaSet`.
 pub fn replica_set(object: &Value, causes: &mut Causes) {
     check_common_spec(&object["spec"], "replicaset", causes);
 }
@@ -55,26 +55,26 @@ pub(crate) fn replication_controller(object: &Value, causes: &mut Causes) {
     check_common_spec(&spec, "replicationcontroller", causes);
 }
 
-/// `apps/v1 DaemonSet`.
+/// Validates an `apps/v1 DaemonSet`.
 pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_common_spec(spec, "daemonset", causes);
-    non_negative(spec, "spec", "revisionHistoryLimit", causes);
+    check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
     let strategy = &spec["updateStrategy"];
-    one_of(
+    check_one_of(
         strategy,
         "spec.updateStrategy",
         "type",
         &["RollingUpdate", "OnDelete"],
         causes,
     );
-    let rolling = &strategy["rollingUpdate"];
-    if strategy["type"] != "RollingUpdate" || rolling.is_null() {
+    let rolling_update = &strategy["rollingUpdate"];
+    if strategy["type"] != "RollingUpdate" || rolling_update.is_null() {
         return;
     }
     let path = "spec.updateStrategy.rollingUpdate";
-    let surge = check_amount(rolling, path, "maxSurge", causes);
-    let unavailable = check_amount(rolling, path, "maxUnavailable", causes);
+    let surge = check_count_or_percent(rolling_update, path, "maxSurge", causes);
+    let unavailable = check_count_or_percent(rolling_update, path, "maxUnavailable", causes);
     match (surge, unavailable) {
         (Some(0), Some(0)) => {
             let detail = "cannot be 0 when maxSurge is 0";
@@ -82,18 +82,22 @@ pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
         }
         (Some(1..), Some(1..)) => {
             let detail = "may not be set when maxUnavailable is non-zero";
-            causes.invalid(format!("{path}.maxSurge"), &rolling["maxSurge"], detail);
+            causes.invalid(
+                format!("{path}.maxSurge"),
+                &rolling_update["maxSurge"],
+                detail,
+            );
         }
         _ => {}
     }
 }
 
-/// `apps/v1 StatefulSet`.
+/// Validates an `apps/v1 StatefulSet`.
 pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
     let spec = &with_claim_volumes(&object["spec"]);
     check_common_spec(spec, "statefulset", causes);
-    non_negative(spec, "spec", "revisionHistoryLimit", causes);
-    one_of(
+    check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
+    check_one_of(
         spec,
         "spec",
         "podManagementPolicy",
@@ -101,7 +105,7 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
         causes,
     );
     let strategy = &spec["updateStrategy"];
-    one_of(
+    check_one_of(
         strategy,
         "spec.updateStrategy",
         "type",
@@ -109,14 +113,14 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
         causes,
     );
     let path = "spec.updateStrategy.rollingUpdate";
-    non_negative(&strategy["rollingUpdate"], path, "partition", causes);
-    non_negative(&spec["ordinals"], "spec.ordinals", "start", causes);
+    check_non_negative(&strategy["rollingUpdate"], path, "partition", causes);
+    check_non_negative(&spec["ordinals"], "spec.ordinals", "start", causes);
     let retention = &spec["persistentVolumeClaimRetentionPolicy"];
     let path = "spec.persistentVolumeClaimRetentionPolicy";
     for field in ["whenDeleted", "whenScaled"] {
-        one_of(retention, path, field, &["Retain", "Delete"], causes);
+        check_one_of(retention, path, field, &["Retain", "Delete"], causes);
     }
-    for (path, claim) in each(spec, "spec", "volumeClaimTemplates") {
+    for (path, claim) in items_with_paths(spec, "spec", "volumeClaimTemplates") {
         let name = claim["metadata"]["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.metadata.name"), "");
@@ -184,7 +188,7 @@ pub(crate) fn stateful_set_update(new: &Value, current: &Value, causes: &mut Cau
     }
 }
 
-/// `policy/v1 PodDisruptionBudget`.
+/// Validates a `policy/v1 PodDisruptionBudget`.
 pub(crate) fn disruption_budget(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if !spec["minAvailable"].is_null() && !spec["maxUnavailable"].is_null() {
@@ -193,16 +197,16 @@ pub(crate) fn disruption_budget(object: &Value, causes: &mut Causes) {
     }
     for field in ["minAvailable", "maxUnavailable"] {
         if !spec[field].is_null() {
-            check_amount(spec, "spec", field, causes);
+            check_count_or_percent(spec, "spec", field, causes);
         }
     }
     if !spec["selector"].is_null()
-        && let Err(error) = Labels::of_json(&spec["selector"])
+        && let Err(error) = Labels::from_json(&spec["selector"])
     {
         causes.invalid("spec.selector", &spec["selector"], &error.to_string());
     }
     let policies = ["IfHealthyBudget", "AlwaysAllow"];
-    one_of(
+    check_one_of(
         spec,
         "spec",
         "unhealthyPodEvictionPolicy",
@@ -212,7 +216,12 @@ pub(crate) fn disruption_budget(object: &Value, causes: &mut Causes) {
 }
 
 /// Validates a field that holds a count or a percentage. Returns the number, such as 25 for `"25%"`.
-fn check_amount(object: &Value, path: &str, field: &str, causes: &mut Causes) -> Option<i64> {
+fn check_count_or_percent(
+    object: &Value,
+    path: &str,
+    field: &str,
+    causes: &mut Causes,
+) -> Option<i64> {
     let value = &object[field];
     let amount = int_or_percent(value);
     match amount {
@@ -234,7 +243,7 @@ fn check_amount(object: &Value, path: &str, field: &str, causes: &mut Causes) ->
 }
 
 /// Checks that a workload's selector does not change. A new selector might not match the workload's existing pods.
-pub(crate) fn selector_is_immutable(new: &Value, current: &Value, causes: &mut Causes) {
+pub(crate) fn check_selector_unchanged(new: &Value, current: &Value, causes: &mut Causes) {
     let selector = &new["spec"]["selector"];
     if *selector != current["spec"]["selector"] {
         causes.invalid("spec.selector", selector, "field is immutable");
@@ -244,27 +253,27 @@ pub(crate) fn selector_is_immutable(new: &Value, current: &Value, causes: &mut C
 /// Validates the fields that all workloads have: the counts, the selector and the pod template. Returns the selector if
 /// the selector is valid.
 fn check_common_spec(spec: &Value, kind: &str, causes: &mut Causes) -> Option<Labels> {
-    non_negative(spec, "spec", "replicas", causes);
-    non_negative(spec, "spec", "minReadySeconds", causes);
-    let matcher = selector(spec, kind, causes);
-    check_template(&spec["template"], matcher.as_ref(), causes);
-    matcher
+    check_non_negative(spec, "spec", "replicas", causes);
+    check_non_negative(spec, "spec", "minReadySeconds", causes);
+    let selector = check_selector(spec, kind, causes);
+    check_long_running_template(&spec["template"], selector.as_ref(), causes);
+    selector
 }
 
-/// Checks `spec.selector`, and returns it if it is valid.
-pub(super) fn selector(spec: &Value, kind: &str, causes: &mut Causes) -> Option<Labels> {
+/// Checks `spec.selector`, and returns the parsed selector if it is valid. `kind` is used only in error messages.
+pub(super) fn check_selector(spec: &Value, kind: &str, causes: &mut Causes) -> Option<Labels> {
     let selector = &spec["selector"];
     if selector.is_null() {
         causes.required("spec.selector", "");
         return None;
     }
-    match Labels::of_json(selector) {
-        Ok(matcher) if matcher.is_everything() => {
+    match Labels::from_json(selector) {
+        Ok(parsed) if parsed.is_everything() => {
             let detail = format!("empty selector is invalid for {kind}");
             causes.invalid("spec.selector", selector, &detail);
             None
         }
-        Ok(matcher) => Some(matcher),
+        Ok(parsed) => Some(parsed),
         Err(error) => {
             causes.invalid("spec.selector", selector, &error.to_string());
             None
@@ -273,18 +282,18 @@ pub(super) fn selector(spec: &Value, kind: &str, causes: &mut Causes) -> Option<
 }
 
 /// Validates the pod template of a long-running workload.
-fn check_template(template: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
-    pod_template(template, "spec.template", matcher, &["Always"], causes);
+fn check_long_running_template(template: &Value, selector: Option<&Labels>, causes: &mut Causes) {
+    check_pod_template(template, "spec.template", selector, &["Always"], causes);
     if !template["spec"]["activeDeadlineSeconds"].is_null() {
         let detail = "activeDeadlineSeconds in ReplicaSet is not Supported";
         causes.forbidden("spec.template.spec.activeDeadlineSeconds", detail);
     }
 }
 
-/// `v1 PodTemplate`.
+/// Validates a `v1 PodTemplate`.
 pub(crate) fn pod_template_object(object: &Value, causes: &mut Causes) {
     let restart_policies = ["Always", "Never", "OnFailure"];
-    pod_template(
+    check_pod_template(
         &object["template"],
         "template",
         None,
@@ -293,17 +302,17 @@ pub(crate) fn pod_template_object(object: &Value, causes: &mut Causes) {
     );
 }
 
-/// Validates the `PodTemplateSpec` at `path`. Its labels must match `matcher`, and its restart policy must be in
+/// Validates the `PodTemplateSpec` at `path`. Its labels must match `selector`, and its restart policy must be in
 /// `restart_policies`.
-pub(super) fn pod_template(
+pub(super) fn check_pod_template(
     template: &Value,
     path: &str,
-    matcher: Option<&Labels>,
+    selector: Option<&Labels>,
     restart_policies: &[&str],
     causes: &mut Causes,
 ) {
     let pod_labels = &template["metadata"]["labels"];
-    if matcher.is_some_and(|matcher| !matcher.matches_json(pod_labels)) {
+    if selector.is_some_and(|selector| !selector.matches_json(pod_labels)) {
         let reported_labels = if pod_labels.is_null() {
             json!({})
         } else {
@@ -312,15 +321,15 @@ pub(super) fn pod_template(
         let detail = "`selector` does not match template `labels`";
         causes.invalid(format!("{path}.metadata.labels"), &reported_labels, detail);
     }
-    labels(pod_labels, &format!("{path}.metadata.labels"), causes);
+    check_labels(pod_labels, &format!("{path}.metadata.labels"), causes);
     let pod_annotations = &template["metadata"]["annotations"];
-    annotations(
+    check_annotations(
         pod_annotations,
         &format!("{path}.metadata.annotations"),
         causes,
     );
     let spec = &template["spec"];
-    pod::spec(spec, &format!("{path}.spec"), causes);
+    pod::check_spec(spec, &format!("{path}.spec"), causes);
     if !restart_policies
         .iter()
         .any(|policy| spec["restartPolicy"] == *policy)
@@ -330,7 +339,7 @@ pub(super) fn pod_template(
     }
 }
 
-fn check_strategy(strategy: &Value, causes: &mut Causes) {
+fn check_deployment_strategy(strategy: &Value, causes: &mut Causes) {
     match strategy["type"].as_str() {
         Some("Recreate") => {
             if !strategy["rollingUpdate"].is_null() {
@@ -347,10 +356,10 @@ fn check_strategy(strategy: &Value, causes: &mut Causes) {
     }
 }
 
-fn check_rolling_update(rolling: &Value, causes: &mut Causes) {
+fn check_rolling_update(rolling_update: &Value, causes: &mut Causes) {
     let path = |field: &str| format!("spec.strategy.rollingUpdate.{field}");
     let mut check_field = |field: &str| {
-        let value = &rolling[field];
+        let value = &rolling_update[field];
         let amount = int_or_percent(value);
         match amount {
             None => {
@@ -367,12 +376,20 @@ fn check_rolling_update(rolling: &Value, causes: &mut Causes) {
     let (unavailable, surge) = (check_field("maxUnavailable"), check_field("maxSurge"));
     if unavailable == Some(0) && surge == Some(0) {
         let detail = "may not be 0 when `maxSurge` is 0";
-        causes.invalid(path("maxUnavailable"), &rolling["maxUnavailable"], detail);
+        causes.invalid(
+            path("maxUnavailable"),
+            &rolling_update["maxUnavailable"],
+            detail,
+        );
     }
-    let is_percent = rolling["maxUnavailable"].is_string();
+    let is_percent = rolling_update["maxUnavailable"].is_string();
     if is_percent && unavailable.is_some_and(|percent| percent > 100) {
         let detail = "must not be greater than 100%";
-        causes.invalid(path("maxUnavailable"), &rolling["maxUnavailable"], detail);
+        causes.invalid(
+            path("maxUnavailable"),
+            &rolling_update["maxUnavailable"],
+            detail,
+        );
     }
 }
 
@@ -517,14 +534,14 @@ mod tests {
         let mut object = valid_deployment();
         let claim = json!({"metadata": {"name": "data"}, "spec": {}});
         object["spec"]["volumeClaimTemplates"] = json!([claim]);
-        for (mounted, expected) in [
+        for (volume_name, expected) in [
             ("data", ""),
             (
                 "other",
                 "spec.template.spec.containers[0].volumeMounts[0].name: Not found: \"other\"",
             ),
         ] {
-            let mounts = json!([{"name": mounted, "mountPath": "/data"}]);
+            let mounts = json!([{"name": volume_name, "mountPath": "/data"}]);
             object["spec"]["template"]["spec"]["containers"][0]["volumeMounts"] = mounts;
             let mut causes = Causes::default();
             stateful_set(&object, &mut causes);
@@ -536,10 +553,10 @@ mod tests {
     fn the_selector_is_immutable() {
         let (current, mut new) = (valid_deployment(), valid_deployment());
         let mut causes = Causes::default();
-        selector_is_immutable(&new, &current, &mut causes);
+        check_selector_unchanged(&new, &current, &mut causes);
         assert!(causes.is_empty());
         new["spec"]["selector"]["matchLabels"]["app"] = json!("api");
-        selector_is_immutable(&new, &current, &mut causes);
+        check_selector_unchanged(&new, &current, &mut causes);
         assert_eq!(
             causes.to_string(),
             "spec.selector: Invalid value: {\"matchLabels\":{\"app\":\"api\"}}: field is immutable"

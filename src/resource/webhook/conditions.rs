@@ -13,21 +13,23 @@ use crate::resource::validate::Causes;
 
 /// The maximum number of conditions of one webhook or policy, as in Kubernetes.
 const CONDITIONS_MAX: usize = 64;
-/// The maximum number of CEL evaluation steps for all conditions of one webhook in one request. They take about 50 ms.
+/// The maximum number of CEL evaluation steps for all conditions of one webhook in one request. This many steps take
+/// about 50 ms.
 const STEPS_MAX: usize = 1_000_000;
-/// The maximum number of steps for all webhooks and policies together in one request. They take about half a second.
+/// The maximum number of steps for all webhooks and policies together in one request. This many steps take about half a
+/// second.
 const REQUEST_STEPS_MAX: usize = 10_000_000;
 /// The variables that all expressions of webhooks and policies may read.
 const VARIABLES: [&str; 3] = ["object", "oldObject", "request"];
 /// The variable with which an expression checks the client's permissions. A `messageExpression` cannot read it.
 pub(crate) const AUTHORIZER: &str = "authorizer";
 
-/// The number of evaluation steps that a request has left of [`REQUEST_STEPS_MAX`]. The shared limit is needed because
-/// there may be a thousand policies, and each write waits for all of them.
+/// The number of evaluation steps that a request may still use (see [`REQUEST_STEPS_MAX`]). All webhooks and policies
+/// share this budget, because there may be a thousand policies, and each write waits for all of them.
 #[derive(Debug)]
-pub(crate) struct Steps(Cell<usize>);
+pub(crate) struct StepBudget(Cell<usize>);
 
-impl Steps {
+impl StepBudget {
     /// The budget for a request that writes `count` objects.
     pub(crate) fn for_objects(count: usize) -> Self {
         Self(Cell::new(count * REQUEST_STEPS_MAX))
@@ -43,12 +45,14 @@ impl Steps {
         self.0.get() == 0
     }
 
-    /// Runs `compute` with at most `steps_max` steps. Then subtracts the used steps from this budget.
+    /// Runs `compute` with at most `steps_max` steps. `compute` gets a counter of its remaining steps, and decreases
+    /// that counter. Afterwards, the used steps are subtracted from this budget.
     pub(crate) fn spend<T>(&self, steps_max: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
-        let budget = steps_max.min(self.0.get());
-        let mut left = budget;
-        let result = compute(&mut left);
-        self.0.set(self.0.get().saturating_sub(budget - left));
+        let allowance = steps_max.min(self.0.get());
+        let mut remaining = allowance;
+        let result = compute(&mut remaining);
+        self.0
+            .set(self.0.get().saturating_sub(allowance - remaining));
         result
     }
 }
@@ -64,13 +68,13 @@ impl Condition {
     /// Parses all conditions. Validation has already rejected conditions that cannot be parsed.
     pub(crate) fn read_all(conditions: &Value) -> Vec<Self> {
         let conditions = conditions.as_array().into_iter().flatten();
-        let read = |condition: &Value| {
+        let read_condition = |condition: &Value| {
             Some(Self {
                 name: condition["name"].as_str()?.to_owned(),
                 program: Program::parse_standalone(condition["expression"].as_str()?).ok()?,
             })
         };
-        conditions.filter_map(read).collect()
+        conditions.filter_map(read_condition).collect()
     }
 }
 
@@ -78,7 +82,7 @@ impl Condition {
 pub(crate) fn all_hold(
     conditions: &[Condition],
     variables: &BTreeMap<&str, Val<'_>>,
-    steps: &Steps,
+    steps: &StepBudget,
 ) -> Result<bool, String> {
     let evaluate = |steps: &mut usize| {
         let mut error = None;
@@ -98,11 +102,11 @@ pub(crate) fn all_hold(
 /// The variables that every condition may read.
 pub(crate) fn variables<'a>(
     object: &'a Value,
-    before: &'a Value,
+    old_object: &'a Value,
     request: &'a Value,
     authorizer: &'a Authorizer<'a>,
 ) -> BTreeMap<&'a str, Val<'a>> {
-    let values = [object, before, request].map(cel::object);
+    let values = [object, old_object, request].map(cel::from_json);
     let mut variables: BTreeMap<_, _> = VARIABLES.into_iter().zip(values).collect();
     variables.insert(AUTHORIZER, cel::authorizer(authorizer, request));
     variables
@@ -115,7 +119,7 @@ pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], ca
         causes.too_many(path, conditions.len(), CONDITIONS_MAX as u64);
         return;
     }
-    let mut seen = Vec::new();
+    let mut seen_names = Vec::new();
     for (index, condition) in conditions.iter().enumerate() {
         let path = format!("{path}[{index}]");
         let name = condition["name"].as_str().unwrap_or_default();
@@ -124,16 +128,16 @@ pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], ca
         } else if let Some(error) = names::qualified(name) {
             causes.invalid(format!("{path}.name"), &json!(name), &error);
         }
-        if seen.contains(&name) {
+        if seen_names.contains(&name) {
             causes.duplicate(format!("{path}.name"), &json!(name));
         }
-        seen.push(name);
-        expression(condition, &path, "expression", extra_variables, causes);
+        seen_names.push(name);
+        check_expression(condition, &path, "expression", extra_variables, causes);
     }
 }
 
 /// Validates the CEL expression in `parent[field]`. The expression may read [`VARIABLES`] and `extra_variables`.
-pub(crate) fn expression(
+pub(crate) fn check_expression(
     parent: &Value,
     path: &str,
     field: &str,
@@ -150,8 +154,8 @@ pub(crate) fn expression(
 }
 
 fn compile(text: &str, extra_variables: &[&str]) -> Result<Program, CompileError> {
-    let declared: Vec<&str> = VARIABLES.iter().chain(extra_variables).copied().collect();
-    Program::parse_with(text, &declared)
+    let declared_variables: Vec<&str> = VARIABLES.iter().chain(extra_variables).copied().collect();
+    Program::parse_with_variables(text, &declared_variables)
 }
 
 #[cfg(test)]
@@ -171,7 +175,7 @@ mod tests {
             let view = View::default();
             let authorizer = Authorizer::new(&view, User::default());
             let variables = variables(&object, &Value::Null, &Value::Null, &authorizer);
-            super::all_hold(&conditions, &variables, &Steps::for_objects(1))
+            super::all_hold(&conditions, &variables, &StepBudget::for_objects(1))
         };
         assert_eq!(evaluate("skip-me"), Ok(false));
         assert!(evaluate("other").unwrap_err().starts_with("broken: "));
@@ -186,8 +190,8 @@ mod tests {
             causes.to_string()
         };
         assert_eq!(errors_of("object.a == request.b && oldObject == null"), "");
-        for bad in ["... [] bad", "params.x", ""] {
-            let messages = errors_of(bad);
+        for invalid_expression in ["... [] bad", "params.x", ""] {
+            let messages = errors_of(invalid_expression);
             assert!(messages.contains("c[0].expression"), "{messages}");
         }
         assert!(errors_of("params.x").contains("compilation failed: undeclared"));

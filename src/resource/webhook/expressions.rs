@@ -1,6 +1,6 @@
 //! Measures the memory that the CEL expressions of webhooks and policies take when they are parsed.
 //!
-//! The size of the text says little about it: a regular expression of 12 bytes can take 256 KiB.
+//! The length of an expression says little about its memory: a regular expression of 12 bytes can take 256 KiB.
 
 use serde_json::Value;
 
@@ -8,15 +8,16 @@ use super::remembered::ParseCache;
 use crate::resource::cel::{Patterns, Program};
 use crate::store::View;
 
-/// The maximum memory of the parsed expressions of all objects of one kind, in bytes. Each node keeps them, and needs
-/// about 0.1 s to parse this much. A usual policy takes 30 KB.
+/// The maximum memory of the parsed expressions of all objects of one kind, in bytes. Each node keeps the parsed
+/// expressions in memory, and needs about 0.1 s to parse this amount. A typical policy takes 30 KB.
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 /// The fields that hold an expression.
-const FIELDS: [&str; 3] = ["expression", "messageExpression", "valueExpression"];
+const EXPRESSION_FIELDS: [&str; 3] = ["expression", "messageExpression", "valueExpression"];
 
-static MEASURED: ParseCache<usize> = ParseCache::new();
+static BYTES_CACHE: ParseCache<usize> = ParseCache::new();
 
-/// The memory of an object's expressions, in bytes. Parsing stops above [`BYTES_MAX`].
+/// The memory of an object's expressions, in bytes. Once the total exceeds [`BYTES_MAX`], the remaining expressions are
+/// not counted.
 pub(crate) fn bytes(object: &Value) -> usize {
     let mut total = 0;
     add_bytes(&object["spec"], &mut total);
@@ -26,17 +27,22 @@ pub(crate) fn bytes(object: &Value) -> usize {
 
 /// The memory of the expressions of all objects whose keys begin with `prefix`, in bytes.
 pub(crate) fn stored_bytes(view: &View, prefix: &str) -> usize {
-    let all = MEASURED.all(view, prefix, bytes);
-    all.iter().map(|one| **one).sum()
+    let sizes = BYTES_CACHE.all(view, prefix, bytes);
+    sizes.iter().map(|size| **size).sum()
 }
 
+/// Adds the memory of all expressions in `value`, at any depth, to `total`.
 fn add_bytes(value: &Value, total: &mut usize) {
-    for text in FIELDS.iter().filter_map(|field| value[*field].as_str()) {
+    for text in EXPRESSION_FIELDS
+        .iter()
+        .filter_map(|field| value[*field].as_str())
+    {
         if *total <= BYTES_MAX {
-            let mut memory = Patterns::default();
-            // Validation reports syntax errors.
-            drop(Program::parse(text, &mut memory));
-            *total += memory.bytes;
+            let mut patterns = Patterns::default();
+            // The parser records its memory use in `patterns`. Syntax errors are ignored here, because validation
+            // reports them.
+            drop(Program::parse(text, &mut patterns));
+            *total += patterns.bytes;
         }
     }
     let items = value.as_array().into_iter().flatten();

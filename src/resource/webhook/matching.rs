@@ -13,7 +13,8 @@ pub(crate) struct Target<'a> {
     pub kind: &'a Row<'a>,
     /// The subresource, such as `status`. Empty if the request is for the object itself.
     pub subresource: &'a str,
-    /// The object's name. `None` stands for any name, because the path of a new object has no name.
+    /// The object's name. It is `None` if the name is unknown, because the URL of a create request has no name. `None`
+    /// matches any name.
     pub name: Option<&'a str>,
 }
 
@@ -51,17 +52,17 @@ impl Rule {
     }
 
     fn matches(&self, target: &Target<'_>, version: &str) -> bool {
-        list_matches(&self.versions, version) && self.matches_some_version(target)
+        list_matches(&self.versions, version) && self.matches_ignoring_version(target)
     }
 
-    fn matches_some_version(&self, target: &Target<'_>) -> bool {
+    fn matches_ignoring_version(&self, target: &Target<'_>) -> bool {
         let kind = target.kind;
-        let in_scope = match self.scope.as_str() {
+        let is_in_scope = match self.scope.as_str() {
             "Cluster" => !kind.namespaced,
             "Namespaced" => kind.namespaced,
             _ => true,
         };
-        in_scope
+        is_in_scope
             && list_matches(&self.operations, target.operation)
             && list_matches(&self.groups, kind.group)
             && (self.names.is_empty()
@@ -85,13 +86,13 @@ pub(crate) struct Matching {
     matches_any_resource: bool,
     /// Whether a rule for one version of a resource matches all its versions.
     matches_any_version: bool,
-    namespaces: Labels,
-    objects: Labels,
+    namespace_selector: Labels,
+    object_selector: Labels,
 }
 
 impl Matching {
-    /// Parses the rules and selectors. `rules` is the name of the field with the rules.
-    pub(crate) fn read(matching: &Value, rules: &str) -> Self {
+    /// Parses the rules and selectors. The rules are in `matching[rules_field]`.
+    pub(crate) fn read(matching: &Value, rules_field: &str) -> Self {
         let read_rules = |field: &str| {
             let rules = matching[field].as_array().into_iter().flatten();
             rules.map(Rule::read).collect()
@@ -99,20 +100,20 @@ impl Matching {
         // Validation has already rejected selectors that cannot be parsed.
         let selector = |field: &str| match &matching[field] {
             Value::Null => Labels::default(),
-            selector => Labels::of_json(selector).unwrap_or_default(),
+            selector => Labels::from_json(selector).unwrap_or_default(),
         };
         Self {
-            rules: read_rules(rules),
+            rules: read_rules(rules_field),
             excluded_rules: read_rules("excludeResourceRules"),
             matches_any_resource: false,
             matches_any_version: matching["matchPolicy"] != "Exact",
-            namespaces: selector("namespaceSelector"),
-            objects: selector("objectSelector"),
+            namespace_selector: selector("namespaceSelector"),
+            object_selector: selector("objectSelector"),
         }
     }
 
-    /// Like [`Self::read`], for the binding of a policy, which need not have rules of its own.
-    pub(crate) fn of_binding(matching: &Value) -> Self {
+    /// Like [`Self::read`], but for the binding of a policy. A binding without rules matches all resources.
+    pub(crate) fn read_for_binding(matching: &Value) -> Self {
         let parsed = Self::read(matching, "resourceRules");
         Self {
             matches_any_resource: parsed.rules.is_empty(),
@@ -122,21 +123,21 @@ impl Matching {
 
     /// Returns the API version in which a rule matches the target. The version of the request is preferred. Returns
     /// `None` if no rule matches.
-    pub(crate) fn version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
+    pub(crate) fn matched_version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
         // Most rules are about other resources. This check is much cheaper than listing the resource's versions.
         if !self.matches_any_resource
             && !self
                 .rules
                 .iter()
-                .any(|rule| rule.matches_some_version(target))
+                .any(|rule| rule.matches_ignoring_version(target))
         {
             return None;
         }
         let mut versions = vec![target.kind.version];
         if self.matches_any_version {
-            versions.extend(other_versions(target.kind));
+            versions.extend(served_versions(target.kind));
         }
-        // A rule that excludes some names does not exclude an unknown name.
+        // If the object's name is unknown, an excluding rule that lists names does not apply.
         let excludes = |rule: &Rule| {
             (target.name.is_some() || rule.names.is_empty())
                 && versions.iter().any(|version| rule.matches(target, version))
@@ -155,20 +156,21 @@ impl Matching {
     /// Whether `namespaceSelector` matches a namespace with these labels. `None` stands for an object without a
     /// namespace, and always matches.
     pub(crate) fn selects_namespace(&self, labels: Option<&Value>) -> bool {
-        labels.is_none_or(|labels| self.namespaces.matches_json(labels))
+        labels.is_none_or(|labels| self.namespace_selector.matches_json(labels))
     }
 
     /// Whether `objectSelector` matches at least one of `objects`, which are the new and the old object.
     pub(crate) fn selects_object(&self, objects: [&Value; 2]) -> bool {
-        let has_labels = |object: &&Value| object["metadata"].is_object();
-        let mut objects = objects.into_iter().filter(has_labels);
-        self.objects.is_everything()
-            || objects.any(|object| self.objects.matches_json(&object["metadata"]["labels"]))
+        let has_metadata = |object: &&Value| object["metadata"].is_object();
+        let mut objects = objects.into_iter().filter(has_metadata);
+        let selector = &self.object_selector;
+        selector.is_everything()
+            || objects.any(|object| selector.matches_json(&object["metadata"]["labels"]))
     }
 }
 
-/// The other versions in which a resource is served.
-fn other_versions<'a>(kind: &'a Row<'a>) -> Vec<&'a str> {
+/// All versions in which the resource of `kind` is served.
+fn served_versions<'a>(kind: &'a Row<'a>) -> Vec<&'a str> {
     if let Some(custom) = kind.rules.custom {
         let versions = custom.definition().versions.iter();
         let served = versions.filter(|version| version.served);
@@ -199,7 +201,7 @@ mod tests {
             name: Some("a"),
         };
         Matching::read(&json!({"rules": [rule]}), "rules")
-            .version(&target)
+            .matched_version(&target)
             .is_some()
     }
 
@@ -223,10 +225,10 @@ mod tests {
             assert_eq!(matched, expected, "{resource}");
             assert!(!matches(&rule(resource), "DELETE", "pods", ""));
         }
-        let mut cluster = rule("*");
-        cluster["scope"] = json!("Cluster");
-        assert!(matches(&cluster, "CREATE", "nodes", ""));
-        assert!(!matches(&cluster, "CREATE", "pods", ""));
+        let mut cluster_rule = rule("*");
+        cluster_rule["scope"] = json!("Cluster");
+        assert!(matches(&cluster_rule, "CREATE", "nodes", ""));
+        assert!(!matches(&cluster_rule, "CREATE", "pods", ""));
     }
 
     #[test]
@@ -239,9 +241,12 @@ mod tests {
             name: Some("a"),
         };
         let equivalent = Matching::read(&json!({"rules": rules}), "rules");
-        assert_eq!(equivalent.version(&target), Some("v1"));
+        assert_eq!(equivalent.matched_version(&target), Some("v1"));
         let exact = json!({"rules": rules, "matchPolicy": "Exact"});
-        assert_eq!(Matching::read(&exact, "rules").version(&target), None);
+        assert_eq!(
+            Matching::read(&exact, "rules").matched_version(&target),
+            None
+        );
     }
 
     #[test]

@@ -23,40 +23,42 @@ const TOTAL_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     failures: Vec<Value>,
+    /// The texts for each annotation key.
     texts: BTreeMap<String, Vec<String>>,
-    bytes: usize,
-    dropped: usize,
+    total_bytes: usize,
+    dropped_count: usize,
 }
 
 impl Notes {
-    /// Adds a failed validation.
+    /// Adds the description of a policy's validation that failed.
     pub(crate) fn add_failure(&mut self, failure: Value) {
         if self.failures.len() < FAILURES_MAX && self.try_reserve(failure.to_string().len()) {
             self.failures.push(failure);
         } else {
-            self.dropped += 1;
+            self.dropped_count += 1;
         }
     }
 
     /// Adds a text. Several texts with the same key are joined into one annotation.
     pub(crate) fn add(&mut self, key: String, text: &str) {
         let text = without_middle(text.to_owned(), TEXT_BYTES_MAX);
-        let existing = self.texts.get(&key);
-        if existing.is_some_and(|existing| existing.contains(&text)) {
+        let existing_texts = self.texts.get(&key);
+        if existing_texts.is_some_and(|texts| texts.contains(&text)) {
             return;
         }
         if self.try_reserve(key.len() + text.len()) {
             self.texts.entry(key).or_default().push(text);
         } else {
-            self.dropped += 1;
+            self.dropped_count += 1;
         }
     }
 
+    /// Adds `bytes` to the total size. Returns false and adds nothing if the total would exceed [`TOTAL_BYTES_MAX`].
     fn try_reserve(&mut self, bytes: usize) -> bool {
-        let sum = self.bytes + bytes;
+        let sum = self.total_bytes + bytes;
         let fits = sum <= TOTAL_BYTES_MAX;
         if fits {
-            self.bytes = sum;
+            self.total_bytes = sum;
         }
         fits
     }
@@ -72,8 +74,8 @@ impl Notes {
                 Value::Array(self.failures).to_string(),
             );
         }
-        if self.dropped > 0 {
-            annotations.insert(DROPPED_KEY.to_owned(), self.dropped.to_string());
+        if self.dropped_count > 0 {
+            annotations.insert(DROPPED_KEY.to_owned(), self.dropped_count.to_string());
         }
         annotations
     }
@@ -86,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_listed_once_and_have_a_limit() {
+    fn duplicate_notes_are_ignored_and_notes_beyond_the_limits_are_dropped() {
         let mut notes = Notes::default();
         for text in ["1", "2", "1"] {
             notes.add("p/a".to_owned(), text);
@@ -97,13 +99,15 @@ mod tests {
         assert_eq!(annotations[FAILURES_KEY], r#"[{"policy":"p"}]"#);
         assert_eq!(annotations.len(), 2);
         let mut notes = Notes::default();
-        (0..100).for_each(|at| notes.add("p/a".to_owned(), &format!("{at}{}", "é".repeat(9_000))));
-        (0..60).for_each(|at| notes.add_failure(json!(at)));
+        (0..100).for_each(|index| {
+            notes.add("p/a".to_owned(), &format!("{index}{}", "é".repeat(9_000)))
+        });
+        (0..60).for_each(|index| notes.add_failure(json!(index)));
         let annotations = notes.finish();
         assert!(annotations["p/a"].len() <= TOTAL_BYTES_MAX);
         assert_eq!(
             annotations[DROPPED_KEY], "104",
-            "only six texts of 10 KiB and 50 failures should fit"
+            "94 of the 100 texts and 10 of the 60 failures should be dropped"
         );
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::conditions::{self, Condition, Steps};
+use super::conditions::{self, Condition, StepBudget};
 use super::matching::{Matching, Target};
 use super::remembered::ParseCache;
 use crate::resource::cel::{self, Program, Text, Val};
@@ -20,7 +20,7 @@ use crate::store::View;
 
 /// The maximum number of CEL evaluation steps for one policy in one write. They take about 0.1 s.
 const STEPS_MAX: usize = 2_000_000;
-/// The steps that starting an expression costs, even if the expression fails at once.
+/// The minimum cost of an expression, in steps. This cost applies even if the expression fails at once.
 const EXPRESSION_STEPS: usize = 16;
 /// Copying this many bytes of a message or an annotation costs one step.
 const COPIED_BYTES_PER_STEP: usize = 64;
@@ -37,18 +37,19 @@ static BINDINGS: ParseCache<Binding> = ParseCache::new();
 #[derive(Debug)]
 pub(crate) struct Policy {
     pub name: String,
+    /// Selects the writes that the policy applies to (`matchConstraints`).
     pub matching: Matching,
     conditions: Vec<Condition>,
     /// Whether the write continues if an expression fails, or if the parameters are missing.
-    fails_open: bool,
+    ignores_failure: bool,
     /// Whether the policy runs again if the object changes after the first run (`reinvocationPolicy: IfNeeded`).
     pub is_reinvocable: bool,
     /// The `apiVersion` and `kind` of the objects that hold the policy's parameters.
-    pub params: Option<(String, String)>,
+    pub param_kind: Option<(String, String)>,
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
     /// `auditAnnotations`: each key with the expression that computes its value.
-    notes: Vec<(String, Program)>,
+    audit_annotations: Vec<(String, Program)>,
     mutations: Vec<Mutation>,
     /// The steps that each evaluation costs in addition to the steps of its expressions.
     fixed_steps: usize,
@@ -57,7 +58,8 @@ pub(crate) struct Policy {
 #[derive(Debug)]
 struct Validation {
     program: Program,
-    text: String,
+    /// The source text of `program`.
+    expression: String,
     message: Option<String>,
     message_program: Option<Program>,
     reason: Option<String>,
@@ -75,13 +77,16 @@ enum Mutation {
 #[derive(Debug)]
 pub(crate) struct Binding {
     pub name: String,
-    pub policy: String,
+    pub policy_name: String,
     /// Limits the writes that the binding applies to.
     pub matching: Option<Matching>,
     /// Selects the objects that are the policy's parameters.
-    pub params: Value,
+    pub param_ref: Value,
+    /// Whether a failed validation denies the write.
     pub denies: bool,
+    /// Whether a failed validation causes a warning for the client.
     pub warns: bool,
+    /// Whether a failed validation is recorded in the audit log.
     pub audits: bool,
     /// The `validationActions` as JSON. `denies`, `warns` and `audits` are parsed from this list.
     pub actions: Value,
@@ -111,19 +116,21 @@ pub(crate) struct Evaluation {
     /// Errors in the policy itself. Such an error denies the write, whatever the binding's actions are.
     pub policy_errors: Vec<Violation>,
     /// Keys and texts for the audit log.
-    pub notes: Vec<(String, String)>,
+    pub audit_annotations: Vec<(String, String)>,
 }
 
 /// The write that a policy is applied to.
 #[derive(Clone, Copy)]
 pub(crate) struct Write<'a> {
     pub object: &'a Value,
+    /// The object before the write (`oldObject` in an expression).
     pub before: &'a Value,
     pub request: &'a Value,
     /// The Namespace that contains the object. Null if the object has no namespace.
     pub namespace: &'a Value,
     pub authorizer: &'a Authorizer<'a>,
-    pub steps: &'a Steps,
+    /// The budget of CEL evaluation steps that all policies and webhooks of the request share.
+    pub steps: &'a StepBudget,
 }
 
 /// All mutating policies, or all validating policies.
@@ -149,11 +156,11 @@ pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
 /// Whether a policy's rules match a write, and at least one binding exists. The policy's selectors may still exclude
 /// the write.
 pub(crate) fn any_policy_matches(view: &View, mutating: bool, target: &Target<'_>) -> bool {
-    let is_match = |policy: &Arc<Policy>| policy.matching.version(target).is_some();
+    let is_match = |policy: &Arc<Policy>| policy.matching.matched_version(target).is_some();
     !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(is_match)
 }
 
-fn text(value: &Value) -> String {
+fn string_or_empty(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
@@ -166,30 +173,36 @@ impl Policy {
     fn read(object: &Value) -> Self {
         let spec = &object["spec"];
         let list = |field: &str| spec[field].as_array().into_iter().flatten();
-        let variable =
-            |item: &Value| Some((text(&item["name"]), parse_program(item, "expression")?));
-        let note =
-            |item: &Value| Some((text(&item["key"]), parse_program(item, "valueExpression")?));
-        let params = &spec["paramKind"];
-        // Each variable gets a copy of the list of all variables before it.
-        let variables = list("variables").count();
-        let expressions =
-            1 + variables + list("validations").count() + list("matchConditions").count();
+        let read_named_program = |item: &Value, name_field: &str, expression_field: &str| {
+            let program = parse_program(item, expression_field)?;
+            Some((string_or_empty(&item[name_field]), program))
+        };
+        let read_variable = |item: &Value| read_named_program(item, "name", "expression");
+        let read_annotation = |item: &Value| read_named_program(item, "key", "valueExpression");
+        let param_kind = &spec["paramKind"];
+        let variable_count = list("variables").count();
+        // Each variable gets a copy of all variables before it, so the cost of copying is quadratic.
+        let variable_copy_steps = variable_count * variable_count / 4;
+        let expression_count =
+            1 + variable_count + list("validations").count() + list("matchConditions").count();
         Self {
-            name: text(&object["metadata"]["name"]),
+            name: string_or_empty(&object["metadata"]["name"]),
             matching: Matching::read(&spec["matchConstraints"], "resourceRules"),
             conditions: Condition::read_all(&spec["matchConditions"]),
-            fails_open: spec["failurePolicy"] == "Ignore",
+            ignores_failure: spec["failurePolicy"] == "Ignore",
             is_reinvocable: spec["reinvocationPolicy"] == "IfNeeded",
-            params: params
-                .is_object()
-                .then(|| (text(&params["apiVersion"]), text(&params["kind"]))),
-            variables: list("variables").filter_map(variable).collect(),
+            param_kind: param_kind.is_object().then(|| {
+                let api_version = string_or_empty(&param_kind["apiVersion"]);
+                (api_version, string_or_empty(&param_kind["kind"]))
+            }),
+            variables: list("variables").filter_map(read_variable).collect(),
             validations: list("validations").filter_map(Validation::read).collect(),
-            notes: list("auditAnnotations").filter_map(note).collect(),
+            audit_annotations: list("auditAnnotations")
+                .filter_map(read_annotation)
+                .collect(),
             mutations: list("mutations").filter_map(Mutation::read).collect(),
-            fixed_steps: expressions * EXPRESSION_STEPS
-                + variables * variables / 4
+            fixed_steps: expression_count * EXPRESSION_STEPS
+                + variable_copy_steps
                 + min_encoded_bytes(spec) / COPIED_BYTES_PER_STEP,
         }
     }
@@ -208,12 +221,12 @@ impl Policy {
                     .violations
                     .extend(failure.map(|violation| (index, violation)));
             }
-            for (key, program) in &self.notes {
+            for (key, program) in &self.audit_annotations {
                 match program.run(variables.clone(), steps) {
                     Ok(Val::Text(text)) if !text.trim().is_empty() => {
                         *steps = steps.saturating_sub(text.len() / COPIED_BYTES_PER_STEP);
                         let key = format!("{}/{key}", self.name);
-                        evaluation.notes.push((key, text.trim().to_owned()));
+                        evaluation.audit_annotations.push((key, text.trim().to_owned()));
                     }
                     Ok(Val::Text(_) | Val::Null) => {}
                     Ok(_) => evaluation.policy_errors.push(Violation::invalid(format!(
@@ -270,7 +283,7 @@ impl Policy {
 
     /// The violation for a failed expression or a missing parameter; `None` if the policy ignores failures.
     pub(crate) fn failure_violation(&self, why: String) -> Option<Violation> {
-        (!self.fails_open).then(|| Violation::invalid(why))
+        (!self.ignores_failure).then(|| Violation::invalid(why))
     }
 
     /// Computes all variables for the policy's expressions. Returns `None` if one of the `matchConditions` is false.
@@ -292,14 +305,14 @@ impl Policy {
             return Err("the policies take too many steps for this request".to_owned());
         }
         let mut scope = conditions::variables(object, before, request, authorizer);
-        scope.insert("params", cel::object(params));
-        scope.insert("namespaceObject", cel::object(write.namespace));
+        scope.insert("params", cel::from_json(params));
+        scope.insert("namespaceObject", cel::from_json(write.namespace));
         if !conditions::all_hold(&self.conditions, &scope, write.steps)? {
             return Ok(None);
         }
         let mut evaluated = Vec::new();
         for (name, program) in &self.variables {
-            scope.insert("variables", Val::Entries(Rc::new(evaluated.clone())));
+            scope.insert("variables", Val::Map(Rc::new(evaluated.clone())));
             // A variable whose expression fails is left out. Then only the expressions that read the variable fail.
             if let Ok(value) = program.run(scope.clone(), steps)
                 && is_shallow(&value, DEPTH_MAX, steps)
@@ -307,15 +320,15 @@ impl Policy {
                 evaluated.push((Val::Text(Text::Borrowed(name)), value));
             }
         }
-        scope.insert("variables", Val::Entries(Rc::new(evaluated)));
+        scope.insert("variables", Val::Map(Rc::new(evaluated)));
         Ok(Some(scope))
     }
 }
 
-/// Whether the lists and maps that expressions have built are nested less than `depth` times. Each visited value costs a step.
+/// Whether the lists and maps in `value` have fewer than `depth` levels of nesting. Each visited value costs a step.
 ///
-/// A variable can wrap the previous variable. Without this check, comparing or dropping the last one would overflow the
-/// stack.
+/// A variable can wrap the previous variable. Without this check, comparing or dropping the last variable could
+/// overflow the stack.
 fn is_shallow(value: &Val<'_>, depth: usize, steps: &mut usize) -> bool {
     if depth == 0 || *steps == 0 {
         return false;
@@ -324,7 +337,7 @@ fn is_shallow(value: &Val<'_>, depth: usize, steps: &mut usize) -> bool {
     let mut check = |inner: &Val<'_>| is_shallow(inner, depth - 1, steps);
     match value {
         Val::List(items) => items.iter().all(check),
-        Val::Entries(entries) => entries
+        Val::Map(entries) => entries
             .iter()
             .all(|(key, inner)| check(key) && check(inner)),
         Val::Optional(Some(inner)) => check(inner),
@@ -344,7 +357,7 @@ impl Validation {
         let text_of = |field: &str| non_empty_str(&rule[field]).map(str::to_owned);
         Some(Self {
             program: parse_program(rule, "expression")?,
-            text: text(&rule["expression"]),
+            expression: string_or_empty(&rule["expression"]),
             message: text_of("message"),
             message_program: parse_program(rule, "messageExpression"),
             reason: text_of("reason"),
@@ -356,7 +369,7 @@ impl Validation {
         variables: &BTreeMap<&str, Val<'_>>,
         steps: &mut usize,
     ) -> Result<Option<Violation>, String> {
-        let expression = self.text.trim();
+        let expression = self.expression.trim();
         match self.program.run(variables.clone(), steps) {
             Ok(Val::Bool(true)) => return Ok(None),
             Ok(Val::Bool(false)) => {}
@@ -405,13 +418,15 @@ impl Binding {
         let spec = &object["spec"];
         let actions = spec["validationActions"].as_array();
         let has_action =
-            |action: &str| actions.is_some_and(|all| all.iter().any(|one| one == action));
+            |action: &str| actions.is_some_and(|list| list.iter().any(|item| item == action));
         let matching = &spec["matchResources"];
         Self {
-            name: text(&object["metadata"]["name"]),
-            policy: text(&spec["policyName"]),
-            matching: matching.is_object().then(|| Matching::of_binding(matching)),
-            params: spec["paramRef"].clone(),
+            name: string_or_empty(&object["metadata"]["name"]),
+            policy_name: string_or_empty(&spec["policyName"]),
+            matching: matching
+                .is_object()
+                .then(|| Matching::read_for_binding(matching)),
+            param_ref: spec["paramRef"].clone(),
             denies: has_action("Deny"),
             warns: has_action("Warn"),
             audits: has_action("Audit"),
@@ -428,7 +443,7 @@ mod tests {
     use crate::resource::rbac::User;
 
     /// Calls `body` with a write by a user who has no permissions.
-    fn with_write<T>(object: &Value, steps: &Steps, body: impl FnOnce(Write<'_>) -> T) -> T {
+    fn with_write<T>(object: &Value, steps: &StepBudget, body: impl FnOnce(Write<'_>) -> T) -> T {
         let view = View::default();
         body(Write {
             object,
@@ -440,7 +455,12 @@ mod tests {
         })
     }
 
-    fn evaluate(policy: &Policy, object: &Value, steps: &Steps, params: &Value) -> Vec<Violation> {
+    fn evaluate(
+        policy: &Policy,
+        object: &Value,
+        steps: &StepBudget,
+        params: &Value,
+    ) -> Vec<Violation> {
         let evaluation = with_write(object, steps, |write| policy.evaluate(write, params));
         let violations = evaluation.violations.into_iter();
         violations.map(|(_, violation)| violation).collect()
@@ -448,13 +468,14 @@ mod tests {
 
     #[test]
     fn all_policies_share_one_step_budget() {
-        let ten = "[0,1,2,3,4,5,6,7,8,9]";
+        let ten_items = "[0,1,2,3,4,5,6,7,8,9]";
+        // Seven nested loops over ten items have 10^7 iterations.
         let slow_expression = (0..7).fold("true".to_owned(), |rule, n| {
-            format!("{ten}.all(a{n}, {rule})")
+            format!("{ten_items}.all(a{n}, {rule})")
         });
         let policy =
             Policy::read(&json!({"spec": {"validations": [{"expression": slow_expression}]}}));
-        let steps = Steps::for_objects(1);
+        let steps = StepBudget::for_objects(1);
         let evaluate = || evaluate(&policy, &Value::Null, &steps, &Value::Null);
         let steps_left = || steps.spend(usize::MAX, |steps_left| *steps_left);
         assert!(steps_left() > 1_000_000);
@@ -479,12 +500,12 @@ mod tests {
             let violations = evaluate(
                 &policy,
                 &object,
-                &Steps::for_objects(1),
+                &StepBudget::for_objects(1),
                 &json!({"most": 10}),
             );
             violations
                 .into_iter()
-                .map(|one| format!("{} {}", one.reason, one.message))
+                .map(|violation| format!("{} {}", violation.reason, violation.message))
                 .collect::<Vec<_>>()
         };
         assert_eq!(messages(5), [""; 0]);
@@ -493,15 +514,15 @@ mod tests {
     }
 
     #[test]
-    fn failed_expression_refuses_unless_the_policy_ignores_it() {
-        for (policy, count) in [("Fail", 2), ("Ignore", 1)] {
+    fn a_failed_expression_is_a_violation_unless_the_failure_policy_is_ignore() {
+        for (failure_policy, violation_count) in [("Fail", 2), ("Ignore", 1)] {
             let policy = Policy::read(&json!({"spec": {
-                "failurePolicy": policy,
+                "failurePolicy": failure_policy,
                 "validations": [{"expression": "object.absent.field == 1"}, {"expression": "false"}],
             }}));
             let object = json!({"spec": {}});
-            let violations = evaluate(&policy, &object, &Steps::for_objects(1), &Value::Null);
-            assert_eq!(violations.len(), count);
+            let violations = evaluate(&policy, &object, &StepBudget::for_objects(1), &Value::Null);
+            assert_eq!(violations.len(), violation_count);
         }
     }
 
@@ -514,19 +535,19 @@ mod tests {
                 "expression": "[JSONPatch{op: 'add', path: '/metadata/labels/' + jsonpatch.escapeKey('a/b'), value: 'c'}]"}},
         ]}}));
         let object = json!({"spec": {"replicas": 1}});
-        let change = |index| {
-            let steps = Steps::for_objects(1);
+        let mutation_result = |index| {
+            let steps = StepBudget::for_objects(1);
             with_write(&object, &steps, |write| {
                 policy.compute_mutation(index, write, &Value::Null).unwrap()
             })
         };
         assert_eq!(
-            change(0),
+            mutation_result(0),
             Some(MutationResult::Merge(json!({"spec": {"replicas": 2}})))
         );
         let patch = json!([{"op": "add", "path": "/metadata/labels/a~1b", "value": "c"}]);
-        assert_eq!(change(1), Some(MutationResult::Patch(patch)));
-        assert_eq!(change(2), None);
+        assert_eq!(mutation_result(1), Some(MutationResult::Patch(patch)));
+        assert_eq!(mutation_result(2), None);
     }
 
     #[test]
@@ -541,7 +562,12 @@ mod tests {
             ],
             "validations": [{"expression": "size(variables.c) == 1"}, {"expression": "size(variables.d) == 1"}],
         }}));
-        let violations = evaluate(&policy, &Value::Null, &Steps::for_objects(1), &Value::Null);
+        let violations = evaluate(
+            &policy,
+            &Value::Null,
+            &StepBudget::for_objects(1),
+            &Value::Null,
+        );
         assert_eq!(violations.len(), 1);
         assert!(violations[0].message.contains("variables.d"));
     }

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::store::View;
 
-/// The maximum number of cached objects of one kind. `plan/read_by_all.rs` does not allow more objects than this to
-/// exist. Even a cluster that runs all known operators has only about a hundred objects of each kind.
+/// The maximum number of cached objects of one kind. `plan/read_by_all.rs` refuses to create more objects of such a
+/// kind. Even a cluster that runs all known operators has only about a hundred objects of each kind.
 pub const OBJECTS_MAX: usize = 1_000;
 
 /// Maps a store key to an object's JSON and its parsed form. The cache never returns outdated data, because an entry is
@@ -28,8 +28,8 @@ impl<T> ParseCache<T> {
         let objects: Vec<_> = objects.collect();
         // Forget deleted objects. Otherwise a client could fill the memory by creating and deleting large objects.
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = entries.keys().filter(|key| key.starts_with(prefix));
-        if cached.count() > objects.len() {
+        let cached_keys = entries.keys().filter(|key| key.starts_with(prefix));
+        if cached_keys.count() > objects.len() {
             entries.retain(|key, _| !key.starts_with(prefix) || view.get(key).is_some());
         }
         objects
@@ -37,6 +37,7 @@ impl<T> ParseCache<T> {
 
     fn get_or_parse(&self, key: &str, json: &Bytes, parse: fn(&Value) -> T) -> Arc<T> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Comparing the addresses is a fast path that avoids comparing the bytes.
         if let Some((cached_json, parsed)) = entries.get(key)
             && (cached_json.as_ptr_range() == json.as_ptr_range() || cached_json == json)
         {

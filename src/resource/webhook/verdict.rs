@@ -32,9 +32,10 @@ impl Verdict {
         }
     }
 
-    /// The verdict if a webhook cannot be called.
+    /// The verdict if a webhook cannot be called or its answer is invalid. The write is allowed only if the webhook's
+    /// `failurePolicy` is `Ignore`.
     pub(crate) fn failed(hook: &Hook, why: &str) -> Self {
-        if hook.fails_open {
+        if hook.ignores_failure {
             return Self::Allowed {
                 patch: None,
                 warnings: Vec::new(),
@@ -51,10 +52,10 @@ impl Verdict {
         if !response.is_object() {
             return Err("webhook response was absent".to_owned());
         }
-        let expected = format!("admission.k8s.io/{}", hook.version);
-        if review["apiVersion"] != expected || review["kind"] != "AdmissionReview" {
+        let expected_version = format!("admission.k8s.io/{}", hook.review_version);
+        if review["apiVersion"] != expected_version || review["kind"] != "AdmissionReview" {
             return Err(format!(
-                "expected webhook response of {expected}, Kind=AdmissionReview"
+                "expected webhook response of {expected_version}, Kind=AdmissionReview"
             ));
         }
         if response["uid"] != uid {
@@ -88,17 +89,17 @@ impl Verdict {
 }
 
 /// The error for the client, with the code and reason that the webhook returned.
-fn denial(name: &str, result: &Value) -> Status {
-    let code = result["code"]
+fn denial(hook_name: &str, status: &Value) -> Status {
+    let code = status["code"]
         .as_u64()
         .and_then(|code| code.try_into().ok());
     let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
-    let reason = non_empty_str(&result["reason"]);
-    let why = non_empty_str(&result["message"]).or(reason);
-    let denied = format!("admission webhook {name:?} denied the request");
+    let reason = non_empty_str(&status["reason"]);
+    let why = non_empty_str(&status["message"]).or(reason);
+    let prefix = format!("admission webhook {hook_name:?} denied the request");
     let message = match why {
-        Some(why) => format!("{denied}: {why}"),
-        None => format!("{denied} without explanation"),
+        Some(why) => format!("{prefix}: {why}"),
+        None => format!("{prefix} without explanation"),
     };
     Status::new(code, reason.unwrap_or_default(), message)
 }
@@ -109,17 +110,17 @@ mod tests {
 
     use super::*;
 
-    fn hook(policy: &str) -> Hook {
+    fn hook(failure_policy: &str) -> Hook {
         let url = json!({"url": "https://a/b"});
         Hook::read(
             "c",
-            &json!({"name": "h", "failurePolicy": policy, "clientConfig": url}),
+            &json!({"name": "h", "failurePolicy": failure_policy, "clientConfig": url}),
         )
     }
 
-    fn read(policy: &str, response: &Value) -> Verdict {
+    fn verdict_for(failure_policy: &str, response: &Value) -> Verdict {
         let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
-        Verdict::read(&hook(policy), "u", &Ok(review))
+        Verdict::read(&hook(failure_policy), "u", &Ok(review))
     }
 
     #[test]
@@ -129,9 +130,9 @@ mod tests {
             (json!({"message": "no", "code": 403}), 403, ": no"),
             (json!({"message": "no", "code": 200}), 400, ": no"),
         ] {
-            let result = json!({"uid": "u", "allowed": false, "status": status});
-            let Verdict::Denied(status) = read("Ignore", &result) else {
-                panic!("the write should be denied: {result}")
+            let response = json!({"uid": "u", "allowed": false, "status": status});
+            let Verdict::Denied(status) = verdict_for("Ignore", &response) else {
+                panic!("the write should be denied: {response}")
             };
             assert_eq!(status.code, code);
             assert!(status.message.ends_with(message), "{status}");
@@ -149,16 +150,21 @@ mod tests {
             json!({"allowed": true}),
             json!({"uid": "other", "allowed": true}),
             json!({"uid": "u"}),
+            // The patch is `x` in base64, which is not JSON.
             json!({"uid": "u", "allowed": true, "patch": "eA==", "patchType": "JSONPatch"}),
+            // The patch is `[]` in base64, but `patchType` is missing.
             json!({"uid": "u", "allowed": true, "patch": "W10="}),
         ] {
-            assert_eq!(read("Ignore", &response), allowed, "{response}");
-            let Verdict::Denied(status) = read("Fail", &response) else {
+            assert_eq!(verdict_for("Ignore", &response), allowed, "{response}");
+            let Verdict::Denied(status) = verdict_for("Fail", &response) else {
                 panic!("the write should be denied: {response}")
             };
             assert_eq!(status.code, 500);
             assert!(status.message.contains("failed calling webhook \"h\""));
         }
-        assert_eq!(read("Fail", &json!({"uid": "u", "allowed": true})), allowed);
+        assert_eq!(
+            verdict_for("Fail", &json!({"uid": "u", "allowed": true})),
+            allowed
+        );
     }
 }

@@ -9,25 +9,26 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::resource::{Cache, ObjectKey};
-use crate::schedule::tests::{cache, node, with};
+use crate::schedule::tests::{cache, node, patched};
 use crate::schedule::{Cluster, Plan, plan};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const HOST: &str = "kubernetes.io/hostname";
 
-fn in_zone(name: &str, zone: &str) -> (&'static str, Value) {
-    with(
+fn node_in_zone(name: &str, zone: &str) -> (&'static str, Value) {
+    patched(
         node(name, "64", "256Gi"),
         json!({"metadata": {"labels": {"zone": zone}}}),
     )
 }
 
 /// Creates the nodes n0, n1, …, one for each item of `zones`.
-fn zones(zones: &[&str]) -> Vec<(&'static str, Value)> {
-    let nodes = zones.iter().enumerate();
-    nodes
-        .map(|(at, zone)| in_zone(&format!("n{at}"), zone))
+fn nodes_in_zones(zones: &[&str]) -> Vec<(&'static str, Value)> {
+    zones
+        .iter()
+        .enumerate()
+        .map(|(index, zone)| node_in_zone(&format!("n{index}"), zone))
         .collect()
 }
 
@@ -42,46 +43,48 @@ fn pod_object(name: &str, app: &str, spec: &Value) -> Value {
 }
 
 /// A pod that is already bound to `node`.
-fn bound(name: &str, app: &str, node: &str, spec: &Value) -> (&'static str, Value) {
+fn bound_pod(name: &str, app: &str, node: &str, spec: &Value) -> (&'static str, Value) {
     let mut pod_object = pod_object(name, app, spec);
     pod_object["spec"]["nodeName"] = json!(node);
     ("pods", pod_object)
 }
 
-fn pending(app: &str, count: usize, spec: &Value) -> Vec<(ObjectKey, Arc<Pod>)> {
-    let replica = |at: usize| {
-        let name = format!("{app}-{at}");
+fn pending_pods(app: &str, count: usize, spec: &Value) -> Vec<(ObjectKey, Arc<Pod>)> {
+    let replica = |index: usize| {
+        let name = format!("{app}-{index}");
         let pod = serde_json::from_value(pod_object(&name, app, spec)).unwrap();
         (ObjectKey::new("default", name), Arc::new(pod))
     };
     (0..count).map(replica).collect()
 }
 
-fn run(cache: &Cache, pods: &[(ObjectKey, Arc<Pod>)]) -> Plan {
-    let cluster = Cluster::of(cache).with_storage(cache);
+fn make_plan(cache: &Cache, pods: &[(ObjectKey, Arc<Pod>)]) -> Plan {
+    let cluster = Cluster::of(cache).with_cache(cache);
     plan(&cluster, pods, &mut StdRng::seed_from_u64(7))
 }
 
-fn nodes(plan: &Plan) -> Vec<&str> {
-    let mut nodes: Vec<_> = plan.bindings.iter().map(|b| b.node.as_str()).collect();
-    nodes.sort_unstable();
-    nodes
+/// The node of each binding, sorted by name.
+fn chosen_nodes(plan: &Plan) -> Vec<&str> {
+    let mut chosen_nodes: Vec<_> = plan.bindings.iter().map(|b| b.node.as_str()).collect();
+    chosen_nodes.sort_unstable();
+    chosen_nodes
 }
 
 fn term(app: &str, topology: &str) -> Value {
     json!({"labelSelector": {"matchLabels": {"app": app}}, "topologyKey": topology})
 }
 
+/// A pod spec with one term. `kind` is `podAffinity` or `podAntiAffinity`. `strength` is [`REQUIRED`] or [`PREFERRED`].
 fn affinity_spec(kind: &str, strength: &str, term: &Value) -> Value {
     json!({"affinity": {kind: {strength: [term]}}})
 }
 
 #[test]
 fn pods_that_avoid_each_other_get_a_node_each() {
-    let cache = cache(&zones(&["a", "a", "b"]));
-    let apart = affinity_spec("podAntiAffinity", REQUIRED, &term("db", HOST));
-    let plan = run(&cache, &pending("db", 5, &apart));
-    assert_eq!(nodes(&plan), ["n0", "n1", "n2"]);
+    let cache = cache(&nodes_in_zones(&["a", "a", "b"]));
+    let anti_affinity = affinity_spec("podAntiAffinity", REQUIRED, &term("db", HOST));
+    let plan = make_plan(&cache, &pending_pods("db", 5, &anti_affinity));
+    assert_eq!(chosen_nodes(&plan), ["n0", "n1", "n2"]);
     assert_eq!(plan.unschedulable.len(), 2);
     assert_eq!(
         plan.unschedulable[0].1,
@@ -91,17 +94,21 @@ fn pods_that_avoid_each_other_get_a_node_each() {
 
 #[test]
 fn a_pod_respects_the_anti_affinity_of_bound_pods() {
-    let apart = affinity_spec("podAntiAffinity", REQUIRED, &term("web", "zone"));
-    let mut objects = zones(&["a", "a", "b"]);
-    objects.push(bound("db", "db", "n0", &apart));
+    let anti_affinity = affinity_spec("podAntiAffinity", REQUIRED, &term("web", "zone"));
+    let mut objects = nodes_in_zones(&["a", "a", "b"]);
+    objects.push(bound_pod("db", "db", "n0", &anti_affinity));
     assert_eq!(
-        nodes(&run(&cache(&objects), &pending("web", 2, &json!({})))),
+        chosen_nodes(&make_plan(
+            &cache(&objects),
+            &pending_pods("web", 2, &json!({}))
+        )),
         ["n2", "n2"]
     );
+    // Remove the bound pod and n2, the only node in zone b. Then add the bound pod again.
     objects.pop();
     objects.pop();
-    objects.push(bound("db", "db", "n0", &apart));
-    let plan = run(&cache(&objects), &pending("web", 1, &json!({})));
+    objects.push(bound_pod("db", "db", "n0", &anti_affinity));
+    let plan = make_plan(&cache(&objects), &pending_pods("web", 1, &json!({})));
     assert_eq!(
         plan.unschedulable[0].1,
         "0/2 nodes are available: 2 node(s) didn't satisfy existing pods anti-affinity rules."
@@ -110,47 +117,50 @@ fn a_pod_respects_the_anti_affinity_of_bound_pods() {
 
 #[test]
 fn pods_with_affinity_to_each_other_all_go_to_one_zone() {
-    let near = affinity_spec("podAffinity", REQUIRED, &term("web", "zone"));
-    let plan = run(
-        &cache(&zones(&["a", "a", "b", "b"])),
-        &pending("web", 8, &near),
+    let affinity = affinity_spec("podAffinity", REQUIRED, &term("web", "zone"));
+    let plan = make_plan(
+        &cache(&nodes_in_zones(&["a", "a", "b", "b"])),
+        &pending_pods("web", 8, &affinity),
     );
-    let chosen = nodes(&plan);
+    let chosen = chosen_nodes(&plan);
     assert_eq!(chosen.len(), 8);
-    let first_two = chosen.iter().all(|node| ["n0", "n1"].contains(node));
-    let last_two = chosen.iter().all(|node| ["n2", "n3"].contains(node));
-    assert!(first_two || last_two, "{chosen:?}");
+    let all_in_zone_a = chosen.iter().all(|node| ["n0", "n1"].contains(node));
+    let all_in_zone_b = chosen.iter().all(|node| ["n2", "n3"].contains(node));
+    assert!(all_in_zone_a || all_in_zone_b, "{chosen:?}");
 }
 
 #[test]
 fn pod_with_affinity_waits_for_its_neighbours() {
-    let near = affinity_spec("podAffinity", REQUIRED, &term("cache", HOST));
-    let mut objects = zones(&["a", "b"]);
-    let plan = run(&cache(&objects), &pending("web", 1, &near));
+    let affinity = affinity_spec("podAffinity", REQUIRED, &term("cache", HOST));
+    let mut objects = nodes_in_zones(&["a", "b"]);
+    let plan = make_plan(&cache(&objects), &pending_pods("web", 1, &affinity));
     assert_eq!(
         plan.unschedulable[0].1,
         "0/2 nodes are available: 2 node(s) didn't match pod affinity rules."
     );
-    objects.push(bound("cache", "cache", "n1", &json!({})));
+    objects.push(bound_pod("cache", "cache", "n1", &json!({})));
     assert_eq!(
-        nodes(&run(&cache(&objects), &pending("web", 2, &near))),
+        chosen_nodes(&make_plan(
+            &cache(&objects),
+            &pending_pods("web", 2, &affinity)
+        )),
         ["n1", "n1"]
     );
 }
 
 #[test]
 fn namespaces_are_chosen_by_name_or_label() {
-    let mut objects = zones(&["a", "b"]);
-    let mut other = bound("cache", "cache", "n1", &json!({}));
+    let mut objects = nodes_in_zones(&["a", "b"]);
+    let mut other = bound_pod("cache", "cache", "n1", &json!({}));
     other.1["metadata"]["namespace"] = json!("shared");
-    let labels = json!({"metadata": {"name": "shared", "labels": {"team": "all"}}});
-    objects.extend([other, ("namespaces", labels)]);
+    let namespace = json!({"metadata": {"name": "shared", "labels": {"team": "all"}}});
+    objects.extend([other, ("namespaces", namespace)]);
     let cache = cache(&objects);
     let placed_count = |overrides: Value| {
         let mut term = term("cache", HOST);
         json_patch::merge(&mut term, &overrides);
-        let near = affinity_spec("podAffinity", REQUIRED, &term);
-        nodes(&run(&cache, &pending("web", 1, &near))).len()
+        let affinity = affinity_spec("podAffinity", REQUIRED, &term);
+        chosen_nodes(&make_plan(&cache, &pending_pods("web", 1, &affinity))).len()
     };
     assert_eq!(placed_count(json!({})), 0);
     assert_eq!(placed_count(json!({"namespaces": ["shared"]})), 1);
@@ -167,32 +177,32 @@ fn namespaces_are_chosen_by_name_or_label() {
 
 #[test]
 fn preferred_affinity_decides_among_feasible_nodes() {
-    let mut objects = zones(&["a", "b"]);
-    objects.push(bound("cache", "cache", "n1", &json!({})));
+    let mut objects = nodes_in_zones(&["a", "b"]);
+    objects.push(bound_pod("cache", "cache", "n1", &json!({})));
     let cache = cache(&objects);
-    let preferred = |kind| {
+    let nodes_chosen_with = |kind| {
         let term = json!({"weight": 1, "podAffinityTerm": term("cache", "zone")});
-        nodes(&run(
+        chosen_nodes(&make_plan(
             &cache,
-            &pending("web", 2, &affinity_spec(kind, PREFERRED, &term)),
+            &pending_pods("web", 2, &affinity_spec(kind, PREFERRED, &term)),
         ))
         .join(" ")
     };
-    assert_eq!(preferred("podAffinity"), "n1 n1");
-    assert_eq!(preferred("podAntiAffinity"), "n0 n0");
+    assert_eq!(nodes_chosen_with("podAffinity"), "n1 n1");
+    assert_eq!(nodes_chosen_with("podAntiAffinity"), "n0 n0");
 }
 
 #[test]
 fn match_label_keys_spread_new_pods_without_counting_old_pods() {
-    let mut objects = zones(&["a", "b"]);
+    let mut objects = nodes_in_zones(&["a", "b"]);
     for name in ["old-1", "old-2"] {
-        let mut old = bound(name, "web", "n0", &json!({}));
+        let mut old = bound_pod(name, "web", "n0", &json!({}));
         old.1["metadata"]["labels"]["pod-template-hash"] = json!("1");
         objects.push(old);
     }
     let constraint = json!({"maxSkew": 1, "topologyKey": HOST, "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app": "web"}}, "matchLabelKeys": ["pod-template-hash"]});
-    let mut pods = pending(
+    let mut pods = pending_pods(
         "web",
         2,
         &json!({"topologySpreadConstraints": [constraint]}),
@@ -201,7 +211,10 @@ fn match_label_keys_spread_new_pods_without_counting_old_pods() {
         let labels = Arc::make_mut(pod).metadata.labels.as_mut().unwrap();
         labels.insert("pod-template-hash".into(), "2".into());
     }
-    assert_eq!(nodes(&run(&cache(&objects), &pods)), ["n0", "n1"]);
+    assert_eq!(
+        chosen_nodes(&make_plan(&cache(&objects), &pods)),
+        ["n0", "n1"]
+    );
 }
 
 #[test]
@@ -209,10 +222,10 @@ fn below_min_domains_each_domain_gets_at_most_max_skew_pods() {
     let constraint = json!({"maxSkew": 2, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
         "minDomains": 3, "labelSelector": {"matchLabels": {"app": "web"}}});
     let spread = json!({"topologySpreadConstraints": [constraint]});
-    let mut objects = zones(&["a", "b"]);
+    let mut objects = nodes_in_zones(&["a", "b"]);
     objects.push(node("bare", "64", "256Gi"));
-    let plan = run(&cache(&objects), &pending("web", 5, &spread));
-    assert_eq!(nodes(&plan), ["n0", "n0", "n1", "n1"]);
+    let plan = make_plan(&cache(&objects), &pending_pods("web", 5, &spread));
+    assert_eq!(chosen_nodes(&plan), ["n0", "n0", "n1", "n1"]);
     assert_eq!(
         plan.unschedulable[0].1,
         "0/3 nodes are available: 1 node(s) didn't match pod topology spread constraints (missing required label), \
@@ -225,49 +238,49 @@ fn below_min_domains_each_domain_gets_at_most_max_skew_pods() {
 #[test]
 fn no_placement_exceeds_the_maximum_skew() {
     let mut entropy = StdRng::seed_from_u64(11);
-    let mut placed = 0;
+    let mut placed_count = 0;
     for round in 0..200 {
         let mut objects = Vec::new();
-        let zones = entropy.random_range(1..5);
+        let zone_count = entropy.random_range(1..5);
         let mut counts = BTreeMap::new();
         let mut zone_of = BTreeMap::new();
-        for at in 0..entropy.random_range(1..12) {
+        for index in 0..entropy.random_range(1..12) {
             let (name, zone) = (
-                format!("n{at}"),
-                format!("z{}", entropy.random_range(0..zones)),
+                format!("n{index}"),
+                format!("z{}", entropy.random_range(0..zone_count)),
             );
             let capacity = json!({"status": {"allocatable": {"pods": entropy.random_range(1..6).to_string()}}});
-            objects.push(with(in_zone(&name, &zone), capacity));
+            objects.push(patched(node_in_zone(&name, &zone), capacity));
             counts.entry(zone.clone()).or_insert(0);
             if entropy.random_bool(0.3) {
-                objects.push(bound(&format!("old-{at}"), "web", &name, &json!({})));
+                objects.push(bound_pod(&format!("old-{index}"), "web", &name, &json!({})));
                 *counts.get_mut(&zone).unwrap() += 1;
             }
             zone_of.insert(name, zone);
         }
-        let skew = entropy.random_range(1..4);
-        let constraint = json!({"maxSkew": skew, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
+        let max_skew = entropy.random_range(1..4);
+        let constraint = json!({"maxSkew": max_skew, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
             "labelSelector": {"matchLabels": {"app": "web"}}});
-        let pods = pending(
+        let pods = pending_pods(
             "web",
             20,
             &json!({"topologySpreadConstraints": [constraint]}),
         );
-        let plan = run(&cache(&objects), &pods);
+        let plan = make_plan(&cache(&objects), &pods);
         assert!(plan.postponed.is_empty());
         for binding in &plan.bindings {
-            let zone = counts.get_mut(&zone_of[&binding.node]).unwrap();
-            *zone += 1;
-            let count = *zone;
+            let pods_in_zone = counts.get_mut(&zone_of[&binding.node]).unwrap();
+            *pods_in_zone += 1;
+            let count = *pods_in_zone;
             let min_count = counts.values().min().unwrap();
             assert!(
-                count - min_count <= skew,
+                count - min_count <= max_skew,
                 "round {round}: {binding:?} {counts:?}"
             );
-            placed += 1;
+            placed_count += 1;
         }
     }
-    assert!(placed > 500, "only {placed} pods were placed");
+    assert!(placed_count > 500, "only {placed_count} pods were placed");
 }
 
 #[test]
@@ -275,9 +288,14 @@ fn soft_spreading_is_even_and_blocks_no_pod() {
     let constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway",
         "labelSelector": {"matchLabels": {"app": "web"}}});
     let spread = json!({"topologySpreadConstraints": [constraint]});
-    let objects = zones(&["a", "a", "a", "b"]);
-    let plan = run(&cache(&objects), &pending("web", 6, &spread));
-    assert_eq!(nodes(&plan), ["n0", "n1", "n2", "n3", "n3", "n3"]);
-    let bare = cache(&[node("n0", "64", "256Gi")]);
-    assert_eq!(run(&bare, &pending("web", 3, &spread)).bindings.len(), 3);
+    let objects = nodes_in_zones(&["a", "a", "a", "b"]);
+    let plan = make_plan(&cache(&objects), &pending_pods("web", 6, &spread));
+    assert_eq!(chosen_nodes(&plan), ["n0", "n1", "n2", "n3", "n3", "n3"]);
+    let cache_without_zones = cache(&[node("n0", "64", "256Gi")]);
+    assert_eq!(
+        make_plan(&cache_without_zones, &pending_pods("web", 3, &spread))
+            .bindings
+            .len(),
+        3
+    );
 }

@@ -9,10 +9,10 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::resource::{Cache, ObjectKey};
-use crate::schedule::tests::{cache, node, with};
+use crate::schedule::tests::{cache, node, patched};
 use crate::schedule::{Cluster, Plan, plan};
 
-fn object(name: &str, priority: i32, cpu: u64) -> Value {
+fn pod_object(name: &str, priority: i32, cpu: u64) -> Value {
     let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu.to_string()}}});
     json!({
         "metadata": {"name": name, "namespace": "default", "labels": {"app": name}},
@@ -21,19 +21,19 @@ fn object(name: &str, priority: i32, cpu: u64) -> Value {
 }
 
 fn pod_on(node: &str, name: &str, priority: i32, cpu: u64) -> (&'static str, Value) {
-    with(
-        ("pods", object(name, priority, cpu)),
+    patched(
+        ("pods", pod_object(name, priority, cpu)),
         json!({"spec": {"nodeName": node}}),
     )
 }
 
-fn run(cache: &Cache, pending: &[Value]) -> Plan {
-    let pods = pending.iter().map(|object| {
-        let name = object["metadata"]["name"].as_str().unwrap();
-        let pod: Pod = serde_json::from_value(object.clone()).unwrap();
+fn make_plan(cache: &Cache, pending: &[Value]) -> Plan {
+    let pods = pending.iter().map(|pod_object| {
+        let name = pod_object["metadata"]["name"].as_str().unwrap();
+        let pod: Pod = serde_json::from_value(pod_object.clone()).unwrap();
         (ObjectKey::new("default", name), Arc::new(pod))
     });
-    let cluster = Cluster::of(cache).with_storage(cache);
+    let cluster = Cluster::of(cache).with_cache(cache);
     plan(
         &cluster,
         &pods.collect::<Vec<_>>(),
@@ -56,13 +56,14 @@ fn preemptions_of(plan: &Plan) -> Vec<String> {
 
 #[test]
 fn preemption_basic() {
+    // Both nodes are full. The pod with the lowest priority is evicted.
     let objects = [
         node("n1", "4", "8Gi"),
         node("n2", "4", "8Gi"),
         pod_on("n1", "low", 1, 3),
         pod_on("n2", "middle", 100, 3),
     ];
-    let plan = run(&cache(&objects), &[object("high", 1_000, 3)]);
+    let plan = make_plan(&cache(&objects), &[pod_object("high", 1_000, 3)]);
     assert_eq!(preemptions_of(&plan), ["high<n1:low"]);
     assert_eq!(
         plan.unschedulable[0].1,
@@ -73,13 +74,14 @@ fn preemption_basic() {
 
 #[test]
 fn preemption_replicasets() {
+    // Pods of priorities 1, 2 and 3 fill the node. The new pod evicts only the pods of priorities 1 and 2.
     let mut objects = vec![node("n1", "6", "8Gi")];
     for priority in 1..4 {
-        for at in 0..2 {
-            objects.push(pod_on("n1", &format!("p{priority}-{at}"), priority, 1));
+        for index in 0..2 {
+            objects.push(pod_on("n1", &format!("p{priority}-{index}"), priority, 1));
         }
     }
-    let plan = run(&cache(&objects), &[object("high", 4, 4)]);
+    let plan = make_plan(&cache(&objects), &[pod_object("high", 4, 4)]);
     assert_eq!(preemptions_of(&plan), ["high<n1:p2-0,p2-1,p1-0,p1-1"]);
 }
 
@@ -94,58 +96,67 @@ fn fewest_pods_are_evicted_and_none_of_equal_priority() {
     ];
     let cache = cache(&objects);
     assert_eq!(
-        preemptions_of(&run(&cache, &[object("p", 9, 2)])),
+        preemptions_of(&make_plan(&cache, &[pod_object("p", 9, 2)])),
         ["p<n1:b,a"]
     );
-    assert_eq!(preemptions_of(&run(&cache, &[object("p", 9, 4)])), [""; 0]);
-    assert_eq!(preemptions_of(&run(&cache, &[object("p", 1, 1)])), [""; 0]);
-    let mut never = object("p", 9, 1);
-    never["spec"]["preemptionPolicy"] = json!("Never");
-    assert_eq!(preemptions_of(&run(&cache, &[never])), [""; 0]);
+    assert_eq!(
+        preemptions_of(&make_plan(&cache, &[pod_object("p", 9, 4)])),
+        [""; 0]
+    );
+    assert_eq!(
+        preemptions_of(&make_plan(&cache, &[pod_object("p", 1, 1)])),
+        [""; 0]
+    );
+    let mut non_preempting_pod = pod_object("p", 9, 1);
+    non_preempting_pod["spec"]["preemptionPolicy"] = json!("Never");
+    assert_eq!(
+        preemptions_of(&make_plan(&cache, &[non_preempting_pod])),
+        [""; 0]
+    );
 }
 
 #[test]
 fn a_disruption_budget_is_respected_if_another_node_has_victims() {
-    let budget = |allowed: i32| {
+    let budget = |disruptions_allowed: i32| {
         let object = json!({
             "metadata": {"name": "b", "namespace": "default"},
             "spec": {"selector": {"matchLabels": {"app": "a"}}},
-            "status": {"disruptionsAllowed": allowed, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1},
+            "status": {"disruptionsAllowed": disruptions_allowed, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1},
         });
         ("poddisruptionbudgets.policy", object)
     };
     let nodes = [node("n1", "2", "8Gi"), node("n2", "2", "8Gi")];
     let pods = [pod_on("n1", "a", 1, 2), pod_on("n2", "b", 5, 2)];
-    let run = |allowed| {
+    let preemptions_with_budget = |disruptions_allowed| {
         let objects: Vec<_> = nodes
             .iter()
             .chain(&pods)
             .cloned()
-            .chain([budget(allowed)])
+            .chain([budget(disruptions_allowed)])
             .collect();
-        preemptions_of(&run(&cache(&objects), &[object("p", 9, 2)]))
+        preemptions_of(&make_plan(&cache(&objects), &[pod_object("p", 9, 2)]))
     };
-    assert_eq!(run(1), ["p<n1:a"]);
+    assert_eq!(preemptions_with_budget(1), ["p<n1:a"]);
     assert_eq!(
-        run(0),
+        preemptions_with_budget(0),
         ["p<n2:b"],
         "pod b should be evicted, because the budget protects pod a"
     );
     let single_node = [nodes[0].clone(), pods[0].clone(), budget(0)];
     assert_eq!(
-        preemptions_of(&self::run(&cache(&single_node), &[object("p", 9, 2)])),
+        preemptions_of(&make_plan(&cache(&single_node), &[pod_object("p", 9, 2)])),
         ["p<n1:a"]
     );
 }
 
 #[test]
-fn pod_preempts_a_less_important_one_with_anti_affinity() {
+fn a_pod_evicts_a_lower_priority_pod_whose_anti_affinity_blocks_it() {
     let term = json!({"labelSelector": {"matchLabels": {"app": "p"}}, "topologyKey": "kubernetes.io/hostname"});
-    let apart =
+    let anti_affinity =
         json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
-    let avoiding_pod = with(
+    let avoiding_pod = patched(
         pod_on("n1", "loner", 1, 1),
-        json!({"spec": {"affinity": apart}}),
+        json!({"spec": {"affinity": anti_affinity}}),
     );
     let objects = [
         node("n1", "4", "8Gi"),
@@ -153,7 +164,7 @@ fn pod_preempts_a_less_important_one_with_anti_affinity() {
         pod_on("n1", "other", 1, 1),
     ];
     assert_eq!(
-        preemptions_of(&run(&cache(&objects), &[object("p", 9, 1)])),
+        preemptions_of(&make_plan(&cache(&objects), &[pod_object("p", 9, 1)])),
         ["p<n1:loner"]
     );
 }
@@ -162,23 +173,24 @@ fn pod_preempts_a_less_important_one_with_anti_affinity() {
 fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
     let deleted = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     let nominated = json!({"status": {"nominatedNodeName": "n1"}});
-    let (_, high) = with(("pods", object("high", 9, 2)), nominated);
+    let (_, high) = patched(("pods", pod_object("high", 9, 2)), nominated);
     let mut objects = vec![
         node("n1", "2", "8Gi"),
         node("n2", "2", "8Gi"),
-        with(pod_on("n1", "low", 1, 2), deleted),
+        patched(pod_on("n1", "low", 1, 2), deleted),
         pod_on("n2", "low-2", 1, 2),
         ("pods", high.clone()),
     ];
-    let plan = run(&cache(&objects), std::slice::from_ref(&high));
+    let plan = make_plan(&cache(&objects), std::slice::from_ref(&high));
     assert_eq!(preemptions_of(&plan), ["high<n1:"]);
+    // Remove the victim `low`, which has stopped now.
     objects.remove(2);
-    let plan = run(&cache(&objects), &[object("young", 1, 2)]);
+    let plan = make_plan(&cache(&objects), &[pod_object("young", 1, 2)]);
     assert!(
         plan.bindings.is_empty(),
         "the node should be reserved for the nominated pod"
     );
-    let plan = run(&cache(&objects), &[high]);
+    let plan = make_plan(&cache(&objects), &[high]);
     assert_eq!(plan.bindings[0].node, "n1");
 }
 
@@ -188,29 +200,29 @@ fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
 fn preemption_terminates() {
     let mut entropy = StdRng::seed_from_u64(5);
     let mut evictions = 0;
-    for seed in 0..50 {
+    for scenario in 0..50 {
         let nodes: Vec<_> = (0..entropy.random_range(1..6))
             .map(|n| node(&format!("n{n}"), "4", "8Gi"))
             .collect();
         let mut pods: BTreeMap<String, Value> = BTreeMap::new();
         // The pods of higher priority arrive later, when the nodes are full.
         let count = entropy.random_range(5..30);
-        let mut arriving = (0..count).map(|at| {
-            let (name, priority) = (format!("p{at:02}"), at / 8);
-            let pod = object(&name, priority, entropy.random_range(1..4));
+        let mut arriving = (0..count).map(|index| {
+            let (name, priority) = (format!("p{index:02}"), index / 8);
+            let pod = pod_object(&name, priority, entropy.random_range(1..4));
             (name, pod)
         });
         let mut has_settled = false;
         for _ in 0..100 {
-            let before = pods.len();
+            let count_before = pods.len();
             pods.extend(arriving.by_ref().take(3));
-            let is_last = pods.len() == before;
+            let have_all_arrived = pods.len() == count_before;
             let all = pods.values().map(|pod| ("pods", pod.clone()));
             let cache = cache(&nodes.iter().cloned().chain(all).collect::<Vec<_>>());
             let waiting = pods
                 .values()
                 .filter(|pod| pod["spec"]["nodeName"].is_null());
-            let plan = run(&cache, &waiting.cloned().collect::<Vec<_>>());
+            let plan = make_plan(&cache, &waiting.cloned().collect::<Vec<_>>());
             for binding in &plan.bindings {
                 pods.get_mut(&binding.pod.name).unwrap()["spec"]["nodeName"] = json!(binding.node);
             }
@@ -218,9 +230,9 @@ fn preemption_terminates() {
                 pods.get_mut(&key.name).unwrap()["status"] = Value::Null;
             }
             for preemption in &plan.preemptions {
-                let winner = pods.get_mut(&preemption.pod.name).unwrap();
-                winner["status"]["nominatedNodeName"] = json!(preemption.node);
-                let priority = winner["spec"]["priority"].as_i64();
+                let preemptor = pods.get_mut(&preemption.pod.name).unwrap();
+                preemptor["status"]["nominatedNodeName"] = json!(preemption.node);
+                let priority = preemptor["spec"]["priority"].as_i64();
                 for victim in &preemption.victims {
                     let victim = pods.get_mut(&victim.name).unwrap();
                     assert!(victim["spec"]["priority"].as_i64() < priority);
@@ -229,12 +241,15 @@ fn preemption_terminates() {
                 }
             }
             let is_done = plan.bindings.is_empty() && plan.preemptions.is_empty();
-            if is_last && is_done && plan.postponed.is_empty() {
+            if have_all_arrived && is_done && plan.postponed.is_empty() {
                 has_settled = true;
                 break;
             }
         }
-        assert!(has_settled, "round {seed} does not terminate");
+        assert!(
+            has_settled,
+            "preemption does not terminate in scenario {scenario}"
+        );
     }
     assert!(evictions > 50, "only {evictions} pods were evicted");
 }

@@ -17,34 +17,34 @@ fn place(cache: &Cache) -> Plan {
     let pending: Vec<_> = pending
         .map(|(key, pod)| (key.clone(), pod.clone()))
         .collect();
-    let cluster = Cluster::of(cache).with_storage(cache);
+    let cluster = Cluster::of(cache).with_cache(cache);
     plan(&cluster, &pending, &mut StdRng::seed_from_u64(3))
 }
 
-fn class() -> (&'static str, Value) {
+fn storage_class() -> (&'static str, Value) {
     let object = json!({"metadata": {"name": CLASS_NAME}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
     ("storageclasses.storage.k8s.io", object)
 }
 
-fn claim(extra: Value) -> (&'static str, Value) {
+fn claim(overrides: Value) -> (&'static str, Value) {
     let mut object = json!({
         "metadata": {"name": "data", "namespace": "default", "uid": "u"},
         "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": CLASS_NAME},
         "status": {"phase": "Pending"},
     });
-    json_patch::merge(&mut object, &extra);
+    json_patch::merge(&mut object, &overrides);
     ("persistentvolumeclaims", object)
 }
 
 /// Returns a bound claim and its volume. The volume is on `node`.
-fn bound(node: &str, extra: Value) -> [(&'static str, Value); 2] {
+fn claim_and_volume(node: &str, overrides: Value) -> [(&'static str, Value); 2] {
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let volume = json!({"metadata": {"name": "v"}, "spec": {
         "claimRef": {"namespace": "default", "name": "data", "uid": "u"},
         "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
     }});
     let mut patch = json!({"spec": {"volumeName": "v"}, "status": {"phase": "Bound"}});
-    json_patch::merge(&mut patch, &extra);
+    json_patch::merge(&mut patch, &overrides);
     [claim(patch), ("persistentvolumes", volume)]
 }
 
@@ -64,7 +64,7 @@ fn nodes() -> Vec<(&'static str, Value)> {
 #[test]
 fn a_pod_is_placed_on_the_node_of_its_volume() {
     let mut objects = nodes();
-    objects.extend(bound("n2", json!({})));
+    objects.extend(claim_and_volume("n2", json!({})));
     objects.push(pod("p"));
     let plan = place(&cache(&objects));
     assert_eq!(plan.bindings[0].node, "n2");
@@ -73,16 +73,20 @@ fn a_pod_is_placed_on_the_node_of_its_volume() {
 #[test]
 fn the_first_pod_chooses_the_node_and_waits_for_the_volume() {
     let mut objects = nodes();
-    objects.extend([class(), claim(json!({})), pod("p"), pod("q")]);
+    objects.extend([storage_class(), claim(json!({})), pod("p"), pod("q")]);
     let plan = place(&cache(&objects));
     assert!(plan.bindings.is_empty());
-    assert_eq!(plan.selections.len(), 1);
+    assert_eq!(plan.selected_nodes.len(), 1);
     assert_eq!(plan.awaiting_volumes.len(), 2, "both pods should wait");
+    // Now the claim already has a selected node.
     let annotations = json!({"metadata": {"annotations": {SELECTED_NODE: "n3"}}});
     let mut objects = nodes();
-    objects.extend([class(), claim(annotations), pod("p")]);
+    objects.extend([storage_class(), claim(annotations), pod("p")]);
     let plan = place(&cache(&objects));
-    assert!(plan.selections.is_empty(), "the claim should keep its node");
+    assert!(
+        plan.selected_nodes.is_empty(),
+        "the claim should keep its node"
+    );
     assert_eq!(plan.awaiting_volumes.len(), 1);
 }
 
@@ -91,12 +95,12 @@ fn a_pod_that_must_wait_says_why_in_one_sentence() {
     let terminating = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     let condition = json!([{"type": BOUND_CONDITION, "status": "False", "message": "Its volume is on node n9, which is gone"}]);
     let exclusive = json!({"spec": {"accessModes": ["ReadWriteOncePod"]}});
-    let mut other = pod("other");
-    other.1["spec"]["nodeName"] = json!("n1");
-    for (extra, expected) in [
+    let mut other_pod = pod("other");
+    other_pod.1["spec"]["nodeName"] = json!("n1");
+    for (other_objects, expected) in [
         (vec![], "persistentvolumeclaim \"data\" not found"),
         (
-            vec![class(), claim(terminating)],
+            vec![storage_class(), claim(terminating)],
             "persistentvolumeclaim \"data\" is being deleted",
         ),
         (
@@ -104,16 +108,19 @@ fn a_pod_that_must_wait_says_why_in_one_sentence() {
             "persistentvolumeclaim \"data\" has no volume",
         ),
         (
-            bound("n9", json!({"status": {"conditions": condition}})).into(),
+            claim_and_volume("n9", json!({"status": {"conditions": condition}})).into(),
             "persistentvolumeclaim \"data\": Its volume is on node n9, which is gone",
         ),
         (
-            bound("n1", exclusive).into_iter().chain([other]).collect(),
+            claim_and_volume("n1", exclusive)
+                .into_iter()
+                .chain([other_pod])
+                .collect(),
             "persistentvolumeclaim \"data\" is ReadWriteOncePod and another pod uses it",
         ),
     ] {
         let mut objects = nodes();
-        objects.extend(extra);
+        objects.extend(other_objects);
         objects.push(pod("p"));
         let plan = place(&cache(&objects));
         assert_eq!(
@@ -124,7 +131,7 @@ fn a_pod_that_must_wait_says_why_in_one_sentence() {
 }
 
 #[test]
-fn awaited_claims_forget_pods_that_wait_no_longer() {
+fn a_pod_that_no_longer_waits_is_removed_from_the_awaited_claims() {
     let (pod, key) = (pod("p").1, ObjectKey::new("default", "p"));
     let pod: Arc<Pod> = Arc::new(serde_json::from_value(pod).unwrap());
     let claim = ObjectKey::new("default", "data");

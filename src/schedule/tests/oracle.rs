@@ -1,6 +1,6 @@
 //! Compares the scheduler with a slow and obviously correct implementation, on small random clusters.
 //!
-//! [`World`] implements only Kubernetes' rules, without optimizations: every query scans all pods and nodes.
+//! [`Oracle`] implements only Kubernetes' rules, without optimizations: every query scans all pods and nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::super::plan::plan_with_nodes_min;
-use super::{cache, with};
+use super::{cache, patched};
 use crate::resource::ObjectKey;
 use crate::schedule::{Cluster, Plan};
 
@@ -20,9 +20,15 @@ use crate::schedule::{Cluster, Plan};
 const TOPOLOGY_KEYS: [&str; 3] = ["host", "rack", "zone"];
 /// The cost of a node that lacks the topology label of a spread constraint.
 const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
+/// A number of nodes to compare that is larger than any cluster in these tests.
+const ALL_NODES: usize = 300;
+/// The memory for each CPU. The ratio equals that of the scheduler's defaults for a pod without requests, which are
+/// 0.1 CPU and 200 MiB.
+const MEMORY_BYTES_PER_CPU: i64 = (10 * 200) << 20;
 
 #[derive(Clone, Debug)]
 struct TestNode {
+    /// The node's value for each of [`TOPOLOGY_KEYS`]; `None` if the node lacks that label.
     domains: [Option<u8>; 3],
     cpu: i64,
     is_tainted: bool,
@@ -50,7 +56,7 @@ struct PodRule {
 
 /// Identical pods of one controller.
 #[derive(Clone, Debug)]
-struct Group {
+struct PodGroup {
     app: u8,
     count: usize,
     cpu: i64,
@@ -58,11 +64,11 @@ struct Group {
     rules: Vec<PodRule>,
 }
 
-fn machine() -> impl Strategy<Value = TestNode> {
+fn random_node() -> impl Strategy<Value = TestNode> {
     let domain = |values: u8| prop_oneof![1 => Just(None), 12 => (0..values).prop_map(Some)];
     let domains = (domain(12), domain(5), domain(3));
-    let rest = (1..9_i64, prop::bool::weighted(0.1), any::<bool>());
-    (domains, rest).prop_map(
+    let other_fields = (1..9_i64, prop::bool::weighted(0.1), any::<bool>());
+    (domains, other_fields).prop_map(
         |((host, rack, zone), (cpu, is_tainted, has_disk))| TestNode {
             domains: [host, rack, zone],
             cpu,
@@ -72,7 +78,7 @@ fn machine() -> impl Strategy<Value = TestNode> {
     )
 }
 
-fn group() -> impl Strategy<Value = Group> {
+fn random_group() -> impl Strategy<Value = PodGroup> {
     let term_kind = prop_oneof![
         Just(TermKind::Affinity),
         Just(TermKind::AntiAffinity),
@@ -87,8 +93,8 @@ fn group() -> impl Strategy<Value = Group> {
         topology,
     });
     let rules = prop::collection::vec(rules, 0..4);
-    let rest = (0..3_u8, 1..7_usize, 0..4_i64, prop::bool::weighted(0.2));
-    (rest, rules).prop_map(|((app, count, cpu, wants_disk), rules)| Group {
+    let other_fields = (0..3_u8, 1..7_usize, 0..4_i64, prop::bool::weighted(0.2));
+    (other_fields, rules).prop_map(|((app, count, cpu, wants_disk), rules)| PodGroup {
         app,
         count,
         cpu,
@@ -98,35 +104,36 @@ fn group() -> impl Strategy<Value = Group> {
 }
 
 /// A pod that has a node.
-struct Placed {
+struct PlacedPod {
     key: ObjectKey,
     /// The index of the pod's group.
     group: usize,
     node: usize,
 }
 
-struct World {
-    machines: Vec<TestNode>,
-    groups: Vec<Group>,
-    placed: Vec<Placed>,
+/// The reference implementation: a cluster with its nodes and the pods that were placed so far.
+struct Oracle {
+    test_nodes: Vec<TestNode>,
+    groups: Vec<PodGroup>,
+    placed: Vec<PlacedPod>,
 }
 
-impl World {
-    fn pods_on(&self, node: usize) -> impl Iterator<Item = &Placed> {
+impl Oracle {
+    fn pods_on(&self, node: usize) -> impl Iterator<Item = &PlacedPod> {
         self.placed.iter().filter(move |pod| pod.node == node)
     }
 
     /// The pods in the same domain as this node.
-    fn pods_in_domain(&self, node: usize, topology: usize) -> impl Iterator<Item = &Group> {
-        let domain = move |node: usize| self.machines[node].domains[topology];
-        let here = domain(node);
+    fn pods_in_domain(&self, node: usize, topology: usize) -> impl Iterator<Item = &PodGroup> {
+        let domain = move |node: usize| self.test_nodes[node].domains[topology];
+        let own_domain = domain(node);
         let pods = self.placed.iter();
-        let pods = pods.filter(move |pod| here.is_some() && domain(pod.node) == here);
+        let pods = pods.filter(move |pod| own_domain.is_some() && domain(pod.node) == own_domain);
         pods.map(|pod| &self.groups[pod.group])
     }
 
     /// The nodes whose pods count for a topology spread constraint of this pod.
-    fn eligible_nodes(&self, pod: &Group, rule: PodRule) -> Vec<usize> {
+    fn eligible_nodes(&self, pod: &PodGroup, rule: PodRule) -> Vec<usize> {
         let is_soft = |term_kind| term_kind == TermKind::SpreadIfPossible;
         let same_strength = pod.rules.iter().filter(|other| {
             matches!(
@@ -136,18 +143,19 @@ impl World {
         });
         let keys: Vec<usize> = same_strength.map(|other| other.topology).collect();
         let is_eligible = |node: &usize| {
-            let machine = &self.machines[*node];
+            let test_node = &self.test_nodes[*node];
             let mut keys = keys.iter();
-            (machine.has_disk || !pod.wants_disk) && keys.all(|key| machine.domains[*key].is_some())
+            (test_node.has_disk || !pod.wants_disk)
+                && keys.all(|key| test_node.domains[*key].is_some())
         };
-        (0..self.machines.len()).filter(is_eligible).collect()
+        (0..self.test_nodes.len()).filter(is_eligible).collect()
     }
 
     /// The number of pods that a topology spread constraint selects, in each domain.
-    fn spread_counts(&self, pod: &Group, rule: PodRule) -> BTreeMap<u8, i64> {
+    fn spread_counts(&self, pod: &PodGroup, rule: PodRule) -> BTreeMap<u8, i64> {
         let mut counts = BTreeMap::new();
         for node in self.eligible_nodes(pod, rule) {
-            let domain = self.machines[node].domains[rule.topology];
+            let domain = self.test_nodes[node].domains[rule.topology];
             let pods = self
                 .pods_on(node)
                 .filter(|pod| self.groups[pod.group].app == rule.app);
@@ -156,14 +164,14 @@ impl World {
         counts
     }
 
-    fn is_feasible(&self, pod: &Group, node: usize) -> bool {
-        let machine = &self.machines[node];
+    fn is_feasible(&self, pod: &PodGroup, node: usize) -> bool {
+        let test_node = &self.test_nodes[node];
         let used: i64 = self
             .pods_on(node)
             .map(|pod| self.groups[pod.group].cpu)
             .sum();
         let is_violated = |rule: &PodRule| {
-            let domain = machine.domains[rule.topology];
+            let domain = test_node.domains[rule.topology];
             match rule.term_kind {
                 TermKind::Spread(skew) => {
                     let counts = self.spread_counts(pod, *rule);
@@ -179,7 +187,7 @@ impl World {
                 _ => false,
             }
         };
-        let is_repelled = TOPOLOGY_KEYS.iter().enumerate().any(|(topology, _)| {
+        let is_forbidden_by_other_pods = TOPOLOGY_KEYS.iter().enumerate().any(|(topology, _)| {
             let mut others = self
                 .pods_in_domain(node, topology)
                 .flat_map(|other| &other.rules);
@@ -188,25 +196,26 @@ impl World {
                     == (TermKind::AntiAffinity, pod.app, topology)
             })
         });
-        (pod.cpu == 0 || used + pod.cpu <= machine.cpu)
-            && !machine.is_tainted
-            && (machine.has_disk || !pod.wants_disk)
+        (pod.cpu == 0 || used + pod.cpu <= test_node.cpu)
+            && !test_node.is_tainted
+            && (test_node.has_disk || !pod.wants_disk)
             && !pod.rules.iter().any(is_violated)
-            && !is_repelled
+            && !is_forbidden_by_other_pods
             && self.meets_affinity(pod, node)
     }
 
     /// Whether the pod's required affinity is met on this node. The affinity is also met if it selects the pod itself
     /// and no matching pod has a node yet.
-    fn meets_affinity(&self, pod: &Group, node: usize) -> bool {
+    fn meets_affinity(&self, pod: &PodGroup, node: usize) -> bool {
         let affinity_rules: Vec<&PodRule> = pod
             .rules
             .iter()
             .filter(|rule| rule.term_kind == TermKind::Affinity)
             .collect();
-        let is_selected = |other: &Group| affinity_rules.iter().all(|rule| rule.app == other.app);
+        let is_selected =
+            |other: &PodGroup| affinity_rules.iter().all(|rule| rule.app == other.app);
         let has_domain =
-            |rule: &&PodRule, node: usize| self.machines[node].domains[rule.topology].is_some();
+            |rule: &&PodRule, node: usize| self.test_nodes[node].domains[rule.topology].is_some();
         let mut placed = self.placed.iter();
         let is_first = is_selected(pod)
             && !placed.any(|other| {
@@ -250,7 +259,7 @@ impl World {
             .iter()
             .filter(|rule| rule.term_kind == TermKind::SpreadIfPossible);
         let spread = soft.map(|rule| {
-            let domain = self.machines[node].domains[rule.topology];
+            let domain = self.test_nodes[node].domains[rule.topology];
             let count =
                 domain.and_then(|domain| self.spread_counts(pod, *rule).get(&domain).copied());
             count.unwrap_or(MISSING_LABEL_COST)
@@ -264,7 +273,8 @@ impl World {
             .pods_on(node)
             .map(|pod| scored_millis(self.groups[pod.group].cpu))
             .sum();
-        let permille = (used + scored_millis(pod.cpu)) * 1_000 / (self.machines[node].cpu * 1_000);
+        let permille =
+            (used + scored_millis(pod.cpu)) * 1_000 / (self.test_nodes[node].cpu * 1_000);
         [
             -affinity_score,
             spread.sum(),
@@ -275,39 +285,45 @@ impl World {
     }
 
     fn best_cost(&self, group: usize) -> Option<[i64; 5]> {
-        let nodes = 0..self.machines.len();
+        let nodes = 0..self.test_nodes.len();
         let feasible = nodes.filter(|node| self.is_feasible(&self.groups[group], *node));
         feasible.map(|node| self.cost(group, node)).min()
     }
 }
 
-fn node(at: usize, machine: &TestNode) -> (&'static str, Value) {
-    let labels = TOPOLOGY_KEYS.iter().zip(machine.domains);
+fn node(index: usize, test_node: &TestNode) -> (&'static str, Value) {
+    let labels = TOPOLOGY_KEYS.iter().zip(test_node.domains);
     let labels =
         labels.filter_map(|(key, domain)| Some(((*key).to_owned(), json!(domain?.to_string()))));
     let mut labels: serde_json::Map<_, _> = labels.collect();
-    if machine.has_disk {
+    if test_node.has_disk {
         labels.insert("disk".into(), json!("yes"));
     }
     let taint = json!([{"key": "gone", "effect": "NoSchedule"}]);
-    // Memory is proportional to CPU in both nodes and pods. So `World::cost` only needs to compute the CPU use.
-    let memory = (machine.cpu * 10 * 200) << 20;
-    let object = json!({"metadata": {"labels": labels}, "spec": {"taints": if machine.is_tainted { taint } else { json!([]) }},
-        "status": {"allocatable": {"cpu": machine.cpu.to_string(), "memory": memory.to_string()}}});
-    with(super::node(&format!("n{at:02}"), "1", "1Gi"), object)
+    // Memory is proportional to CPU in both nodes and pods. So `Oracle::cost` only needs to compute the CPU use.
+    let memory = test_node.cpu * MEMORY_BYTES_PER_CPU;
+    let object = json!({"metadata": {"labels": labels}, "spec": {"taints": if test_node.is_tainted { taint } else { json!([]) }},
+        "status": {"allocatable": {"cpu": test_node.cpu.to_string(), "memory": memory.to_string()}}});
+    patched(super::node(&format!("n{index:02}"), "1", "1Gi"), object)
 }
 
-fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
-    let (mut near, mut apart, mut spread) = ([vec![], vec![]], [vec![], vec![]], vec![]);
+fn pod(group: &PodGroup, owner: usize, index: usize) -> (ObjectKey, Arc<Pod>) {
+    // `affinity` and `anti_affinity` each hold [required terms, preferred terms].
+    let (mut affinity, mut anti_affinity, mut spread) =
+        ([vec![], vec![]], [vec![], vec![]], vec![]);
     for rule in &group.rules {
         let selector = json!({"matchLabels": {"app": rule.app.to_string()}});
         let term = json!({"labelSelector": selector, "topologyKey": TOPOLOGY_KEYS[rule.topology]});
         let constraint = |skew, when| json!({"labelSelector": selector, "topologyKey": TOPOLOGY_KEYS[rule.topology], "maxSkew": skew, "whenUnsatisfiable": when});
         match rule.term_kind {
-            TermKind::Affinity => near[0].push(term),
-            TermKind::AntiAffinity => apart[0].push(term),
+            TermKind::Affinity => affinity[0].push(term),
+            TermKind::AntiAffinity => anti_affinity[0].push(term),
             TermKind::Prefer(weight) => {
-                let terms = if weight > 0 { &mut near } else { &mut apart };
+                let terms = if weight > 0 {
+                    &mut affinity
+                } else {
+                    &mut anti_affinity
+                };
                 terms[1].push(json!({"weight": weight.abs(), "podAffinityTerm": term}));
             }
             TermKind::Spread(skew) => spread.push(constraint(skew, "DoNotSchedule")),
@@ -318,11 +334,11 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
     let requests = if group.cpu == 0 {
         json!({})
     } else {
-        json!({"cpu": group.cpu.to_string(), "memory": ((group.cpu * 10 * 200) << 20).to_string()})
+        json!({"cpu": group.cpu.to_string(), "memory": (group.cpu * MEMORY_BYTES_PER_CPU).to_string()})
     };
     let mut spec = json!({
         "containers": [{"name": "c", "resources": {"requests": requests}}],
-        "affinity": {"podAffinity": terms(near), "podAntiAffinity": terms(apart)},
+        "affinity": {"podAffinity": terms(affinity), "podAntiAffinity": terms(anti_affinity)},
         "topologySpreadConstraints": spread,
     });
     if group.wants_disk {
@@ -330,23 +346,24 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
     }
     let name = format!("g{owner}");
     let owner = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": true}]);
-    let object = json!({"metadata": {"name": format!("{name}-{at}"), "namespace": "default",
+    let object = json!({"metadata": {"name": format!("{name}-{index}"), "namespace": "default",
         "labels": {"app": group.app.to_string()}, "ownerReferences": owner}, "spec": spec});
     let pod: Pod = serde_json::from_value(object).unwrap();
     (
-        ObjectKey::new("default", format!("{name}-{at}")),
+        ObjectKey::new("default", format!("{name}-{index}")),
         Arc::new(pod),
     )
 }
 
-/// Replays the plan for `groups` in `world`, and checks that each chosen node is feasible. If `is_exact` is true, each
-/// chosen node must also have the lowest cost.
+/// Replays the plan for `groups` in `oracle`, and checks that each chosen node is feasible. If `must_be_best` is true,
+/// each chosen node must also have the lowest cost.
 fn check_plan(
-    world: &mut World,
+    oracle: &mut Oracle,
     groups: &[usize],
     plan: &Plan,
-    is_exact: bool,
+    must_be_best: bool,
 ) -> Result<(), TestCaseError> {
+    // A pod's name is `g<index of the group>-<index of the pod>`.
     let group_of = |key: &ObjectKey| {
         key.name[1..]
             .split('-')
@@ -361,7 +378,7 @@ fn check_plan(
         planned,
         groups
             .iter()
-            .map(|at| world.groups[*at].count)
+            .map(|index| oracle.groups[*index].count)
             .sum::<usize>()
     );
     for &group in groups {
@@ -372,27 +389,27 @@ fn check_plan(
         {
             let node: usize = binding.node[1..].parse().unwrap();
             prop_assert!(
-                world.is_feasible(&world.groups[group], node),
+                oracle.is_feasible(&oracle.groups[group], node),
                 "{:?}",
                 binding
             );
-            let (cost, best) = (world.cost(group, node), world.best_cost(group).unwrap());
+            let (cost, best) = (oracle.cost(group, node), oracle.best_cost(group).unwrap());
             prop_assert!(
-                cost == best || !is_exact,
+                cost == best || !must_be_best,
                 "{:?} costs {:?}, but the best node costs {:?}",
                 binding,
                 cost,
                 best
             );
             let key = binding.pod.clone();
-            world.placed.push(Placed { key, group, node });
+            oracle.placed.push(PlacedPod { key, group, node });
         }
         let is_unschedulable = plan
             .unschedulable
             .iter()
             .any(|(key, _)| group_of(key) == group);
         prop_assert!(
-            !is_unschedulable || world.best_cost(group).is_none(),
+            !is_unschedulable || oracle.best_cost(group).is_none(),
             "group {} was not placed, although a node is feasible",
             group
         );
@@ -400,45 +417,47 @@ fn check_plan(
     Ok(())
 }
 
-/// Places the groups in two batches. After each batch, the pods at the positions in `removed` are removed.
+/// Places the groups in two batches. After each batch, some placed pods are removed. `removed` holds their positions in
+/// `Oracle::placed`, counted from 1.
 fn run_scenario(
-    machines: Vec<TestNode>,
-    groups: Vec<Group>,
+    test_nodes: Vec<TestNode>,
+    groups: Vec<PodGroup>,
     removed: &BTreeSet<usize>,
-    compared_min: usize,
+    nodes_compared_min: usize,
     seed: u64,
 ) -> Result<(), TestCaseError> {
-    let nodes = machines
+    let nodes = test_nodes
         .iter()
         .enumerate()
-        .map(|(at, machine)| node(at, machine));
+        .map(|(index, test_node)| node(index, test_node));
     let cache = cache(&nodes.collect::<Vec<_>>());
     let mut cluster = Cluster::of(&cache);
-    let all: Vec<usize> = (0..groups.len()).collect();
-    let mut world = World {
-        machines,
+    let group_indexes: Vec<usize> = (0..groups.len()).collect();
+    let mut oracle = Oracle {
+        test_nodes,
         groups,
         placed: Vec::new(),
     };
-    for batch in all.chunks(all.len().div_ceil(2)) {
-        let pods = batch.iter().flat_map(|&at| {
-            let group = &world.groups[at];
-            (0..group.count).map(move |nth| pod(group, at, nth))
+    for batch in group_indexes.chunks(group_indexes.len().div_ceil(2)) {
+        let pods = batch.iter().flat_map(|&index| {
+            let group = &oracle.groups[index];
+            (0..group.count).map(move |nth| pod(group, index, nth))
         });
         let pods: BTreeMap<_, _> = pods.collect();
         let pending: Vec<_> = pods.clone().into_iter().collect();
         let mut entropy = StdRng::seed_from_u64(seed);
-        let plan = plan_with_nodes_min(compared_min, &cluster, &pending, &mut entropy);
-        check_plan(&mut world, batch, &plan, compared_min > 1)?;
+        let plan = plan_with_nodes_min(nodes_compared_min, &cluster, &pending, &mut entropy);
+        let must_be_best = nodes_compared_min > 1;
+        check_plan(&mut oracle, batch, &plan, must_be_best)?;
         for binding in &plan.bindings {
             cluster.assume(binding.pod.clone(), &pods[&binding.pod], &binding.node);
         }
-        let mut at = 0;
-        world.placed.retain(|pod| {
-            at += 1;
-            let stays = !removed.contains(&at);
+        let mut index = 0;
+        oracle.placed.retain(|pod| {
+            index += 1;
+            let stays = !removed.contains(&index);
             if !stays {
-                cluster.withdraw(&cache, &pod.key);
+                cluster.end_assumption(&cache, &pod.key);
             }
             stays
         });
@@ -450,21 +469,22 @@ fn run_scenario(
 /// for the third pod must still find the remaining nodes of that zone.
 #[test]
 fn a_zone_is_searched_even_if_it_already_has_a_candidate() {
-    let machine = |rack, zone, cpu| TestNode {
+    let test_node = |rack, zone, cpu| TestNode {
         domains: [None, rack, Some(zone)],
         cpu,
         is_tainted: false,
         has_disk: false,
     };
-    let machines = [
+    // Each entry is (rack, zone, CPUs).
+    let test_nodes = [
         (Some(3), 0, 2),
         (None, 1, 1),
         (Some(1), 1, 4),
         (Some(3), 1, 5),
         (Some(0), 0, 2),
     ];
-    let machines = machines.map(|(rack, zone, cpu)| machine(rack, zone, cpu));
-    let group = |count, rules| Group {
+    let test_nodes = test_nodes.map(|(rack, zone, cpu)| test_node(rack, zone, cpu));
+    let group = |count, rules| PodGroup {
         app: 0,
         count,
         cpu: 0,
@@ -476,17 +496,18 @@ fn a_zone_is_searched_even_if_it_already_has_a_candidate() {
         app,
         topology,
     };
-    let second = vec![
-        rule(TermKind::AntiAffinity, 1, 1),
-        rule(TermKind::Spread(1), 0, 2),
+    let (rack_topology, zone_topology) = (1, 2);
+    let second_group_rules = vec![
+        rule(TermKind::AntiAffinity, 1, rack_topology),
+        rule(TermKind::Spread(1), 0, zone_topology),
     ];
-    let groups = vec![group(3, Vec::new()), group(4, second)];
+    let groups = vec![group(3, Vec::new()), group(4, second_group_rules)];
     for seed in 0..20 {
         run_scenario(
-            machines.to_vec(),
+            test_nodes.to_vec(),
             groups.clone(),
             &BTreeSet::new(),
-            300,
+            ALL_NODES,
             seed,
         )
         .unwrap();
@@ -498,22 +519,22 @@ proptest! {
 
     #[test]
     fn each_pod_gets_the_best_node(
-        machines in prop::collection::vec(machine(), 1..13),
-        groups in prop::collection::vec(group(), 1..6),
+        test_nodes in prop::collection::vec(random_node(), 1..13),
+        groups in prop::collection::vec(random_group(), 1..6),
         removed in prop::collection::btree_set(0..20_usize, 0..8),
         seed in any::<u64>(),
     ) {
-        run_scenario(machines, groups, &removed, 300, seed)?;
+        run_scenario(test_nodes, groups, &removed, ALL_NODES, seed)?;
     }
 
     /// Even if the scheduler compares only a few nodes, a pod gets a node whenever a feasible node exists.
     #[test]
     fn each_pod_gets_a_feasible_node_when_few_nodes_are_compared(
-        machines in prop::collection::vec(machine(), 1..13),
-        groups in prop::collection::vec(group(), 1..6),
+        test_nodes in prop::collection::vec(random_node(), 1..13),
+        groups in prop::collection::vec(random_group(), 1..6),
         removed in prop::collection::btree_set(0..20_usize, 0..8),
         seed in any::<u64>(),
     ) {
-        run_scenario(machines, groups, &removed, 1, seed)?;
+        run_scenario(test_nodes, groups, &removed, 1, seed)?;
     }
 }

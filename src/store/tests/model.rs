@@ -48,7 +48,9 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
 }
 
 fn mod_revision_of(model: &Model, key: &str) -> Revision {
-    model.get(key).map_or(0, |record| record.1)
+    model
+        .get(key)
+        .map_or(0, |(_, mod_revision, ..)| *mod_revision)
 }
 
 /// Applies a transaction to the model and returns the expected outcome.
@@ -64,19 +66,21 @@ fn apply_to_model(
             return Outcome::Conflict { key, actual };
         }
     }
-    let next = *revision + 1;
+    let next_revision = *revision + 1;
     for operation in &transaction.operations {
         match operation {
             Operation::Put { key, value } => {
-                let record = model
-                    .entry(key.clone())
-                    .or_insert((next, 0, 0, Bytes::new()));
-                *record = (record.0, next, record.2 + 1, value.clone());
-                *revision = next;
+                let record =
+                    model
+                        .entry(key.clone())
+                        .or_insert((next_revision, 0, 0, Bytes::new()));
+                let (create_revision, _, version, _) = *record;
+                *record = (create_revision, next_revision, version + 1, value.clone());
+                *revision = next_revision;
             }
             Operation::Delete { key } => {
                 if model.remove(key).is_some() {
-                    *revision = next;
+                    *revision = next_revision;
                 }
             }
         }
@@ -86,28 +90,29 @@ fn apply_to_model(
     }
 }
 
+/// The records of a view whose keys start with `prefix`, as a model.
 fn contents(view: &View, prefix: &str) -> Model {
-    let row = |(key, r): (&str, &Record)| {
+    let row = |(key, record): (&str, &Record)| {
         let record = (
-            r.create_revision,
-            r.mod_revision,
-            r.version,
-            r.value.clone(),
+            record.create_revision,
+            record.mod_revision,
+            record.version,
+            record.value.clone(),
         );
         (key.to_owned(), record)
     };
     view.range(prefix).map(row).collect()
 }
 
-/// Applies events to a model, and checks that each has the correct previous record.
+/// Applies events to a model, and checks that each event has the correct previous record.
 fn replay(model: &mut Model, events: &[Event]) {
     for event in events {
-        let row = |r: &Record| {
+        let row = |record: &Record| {
             (
-                r.create_revision,
-                r.mod_revision,
-                r.version,
-                r.value.clone(),
+                record.create_revision,
+                record.mod_revision,
+                record.version,
+                record.value.clone(),
             )
         };
         assert_eq!(
@@ -134,9 +139,9 @@ proptest! {
     fn the_store_behaves_like_the_model(commands in commands()) {
         let (mut store, mut model, mut revision) = (Store::new(), Model::new(), 0);
         let mut outcomes = BTreeMap::new();
-        let mut replayed = Model::new();
+        let mut replayed_model = Model::new();
         for command in &commands {
-            let earlier = (store.view(), model.clone());
+            let (earlier_view, earlier_model) = (store.view(), model.clone());
             let applied = store.apply(command);
             let is_repeated = outcomes.contains_key(&command.id);
             let outcome = outcomes
@@ -144,14 +149,14 @@ proptest! {
                 .or_insert_with(|| apply_to_model(&mut model, &mut revision, &command.transaction));
             prop_assert_eq!(&applied.outcome, outcome);
             prop_assert!(!is_repeated || applied.events.is_empty());
-            replay(&mut replayed, &applied.events);
-            prop_assert_eq!(contents(&earlier.0, ""), earlier.1, "an earlier view should not change");
+            replay(&mut replayed_model, &applied.events);
+            prop_assert_eq!(contents(&earlier_view, ""), earlier_model, "an earlier view should not change");
         }
         let view = store.view();
         prop_assert_eq!(contents(&view, ""), model.clone());
-        prop_assert_eq!(replayed, model.clone());
+        prop_assert_eq!(replayed_model, model.clone());
         prop_assert_eq!((view.revision(), view.len()), (revision, model.len()));
-        let bytes: usize = model.values().map(|record| record.3.len()).sum();
+        let bytes: usize = model.values().map(|(.., value)| value.len()).sum();
         prop_assert_eq!(view.value_bytes(), bytes as u64);
         let under_a = model.into_iter().filter(|(key, _)| key.starts_with("a/")).collect::<Model>();
         prop_assert_eq!(contents(&view, "a/"), under_a);
@@ -165,22 +170,22 @@ proptest! {
         let bounds = HistoryBounds { events_max, ..HistoryBounds::default() };
         let mut store = Store::new().with_history(bounds);
         let list_at = list_at.index(commands.len() + 1);
-        let mut listed = store.view();
+        let mut listed_view = store.view();
         for (at, command) in commands.iter().enumerate() {
             store.apply(command);
             if at + 1 == list_at {
-                listed = store.view();
+                listed_view = store.view();
             }
         }
         prop_assert!(store.usage().history_events <= events_max);
-        let mut model = contents(&listed, "");
-        match store.history(listed.revision(), "") {
+        let mut model = contents(&listed_view, "");
+        match store.history(listed_view.revision(), "") {
             Ok(events) => {
                 replay(&mut model, &events);
                 prop_assert_eq!(model, contents(&store.view(), ""));
             }
             Err(Compacted { oldest }) => {
-                prop_assert!(oldest > listed.revision());
+                prop_assert!(oldest > listed_view.revision());
                 prop_assert!(store.history(oldest, "").is_ok());
             }
         }
@@ -190,7 +195,7 @@ proptest! {
     fn a_restored_store_behaves_like_the_original(before in commands(), after in commands(), step in 1..200_usize) {
         let mut original = build_store(&before);
         let mut encoder = original.snapshot().encoder();
-        while encoder.advance(step) {}
+        while encoder.encode_more(step) {}
         let encoded = encoder.finish();
         prop_assert_eq!(&encoded, &original.snapshot().encode(), "the step size must not affect the encoding");
         let mut restored = Store::restore(&encoded).unwrap();
@@ -201,19 +206,19 @@ proptest! {
         }
         prop_assert_eq!(original.view().digest(), restored.view().digest());
         prop_assert_eq!(original.snapshot().encode(), restored.snapshot().encode());
-        let since = restored.history(original.revision(), "");
-        prop_assert_eq!(since, Ok(Vec::new()));
+        let later_events = restored.history(original.revision(), "");
+        prop_assert_eq!(later_events, Ok(Vec::new()));
     }
 
     #[test]
-    fn the_digest_shows_any_difference(commands in commands(), extra in operation()) {
+    fn the_digest_shows_any_difference(commands in commands(), extra_operation in operation()) {
         let mut store = build_store(&commands);
         let before = store.view();
         let id = ProposalId { origin: 9, sequence: 9 };
-        let transaction = Transaction { compare: Vec::new(), operations: vec![extra] };
+        let transaction = Transaction { compare: Vec::new(), operations: vec![extra_operation] };
         let applied = store.apply(&Command { id, time_ms: 0, transaction });
-        let changed = !applied.events.is_empty();
-        prop_assert_eq!(before.digest() != store.view().digest(), changed);
+        let has_changed = !applied.events.is_empty();
+        prop_assert_eq!(before.digest() != store.view().digest(), has_changed);
     }
 
     #[test]
@@ -225,34 +230,36 @@ proptest! {
     fn encoded_commands_waste_little_memory(command in command()) {
         let parts = command.transaction.compare.len() + command.transaction.operations.len();
         let encoded = Vec::from(command.encode());
+        // 96 and 40 are `COMMAND_OVERHEAD_BYTES` and `PART_OVERHEAD_BYTES` in `command.rs`.
         prop_assert!(encoded.capacity() - encoded.len() <= 96 + 40 * parts);
     }
 
     #[test]
     fn damaged_snapshots_are_refused(
-        commands in commands(), at: prop::sample::Index, bit in 0..8_u32, cut: prop::sample::Index,
+        commands in commands(), at: prop::sample::Index, bit in 0..8_u32, cut_at: prop::sample::Index,
     ) {
         let encoded = build_store(&commands).snapshot().encode();
         let mut flipped = encoded.to_vec();
         flipped[at.index(encoded.len())] ^= 1 << bit;
         prop_assert!(Store::restore(&flipped).is_err());
-        prop_assert!(Store::restore(&encoded[..cut.index(encoded.len())]).is_err());
+        prop_assert!(Store::restore(&encoded[..cut_at.index(encoded.len())]).is_err());
     }
 
     /// Restoring damaged content with a correct checksum may return any error, but must not panic.
     #[test]
     fn forged_snapshots_do_not_panic(
-        commands in commands(), edits: Vec<(prop::sample::Index, u8)>, cut: prop::sample::Index,
+        commands in commands(), edits: Vec<(prop::sample::Index, u8)>, cut_at: prop::sample::Index,
     ) {
         let encoded = build_store(&commands).snapshot().encode();
+        // Remove the 8-byte checksum. The edits leave the first byte, the version, unchanged.
         let mut body = encoded[..encoded.len() - 8].to_vec();
         for (at, byte) in edits {
             let at = at.index(body.len() - 1) + 1;
             body[at] = byte;
         }
-        body.truncate(1 + cut.index(body.len()));
+        body.truncate(1 + cut_at.index(body.len()));
         if let Ok(store) = Store::restore(&snapshot::with_checksum(body)) {
-            prop_assert!(store.view().range("").all(|(_, r)| r.mod_revision <= store.revision()));
+            prop_assert!(store.view().range("").all(|(_, record)| record.mod_revision <= store.revision()));
         }
     }
 

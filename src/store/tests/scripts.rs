@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::fmt::{Display, Write};
 
-use goldenscript::{ArgumentConsumer, Command as Line, Context};
+use goldenscript::{ArgumentConsumer, Command as ScriptLine, Context};
 
 use super::super::*;
 
@@ -26,14 +26,15 @@ fn scripts() {
 struct Script {
     store: Store,
     proposal_count: u64,
+    /// The view that the command `hold` has saved.
     held_view: View,
     snapshot: Option<Snapshot>,
 }
 
 impl goldenscript::Runner for Script {
-    type Command = Line;
+    type Command = ScriptLine;
 
-    fn run(&mut self, line: &Line, context: &Context) -> Result<String, Box<dyn Error>> {
+    fn run(&mut self, line: &ScriptLine, context: &Context) -> Result<String, Box<dyn Error>> {
         let view = if context.tags.contains("held") {
             self.held_view.clone()
         } else {
@@ -82,8 +83,8 @@ impl goldenscript::Runner for Script {
             "restore" => {
                 let snapshot = self.snapshot.as_ref().ok_or("no snapshot was taken")?;
                 self.store = Store::restore(&snapshot.encode())?;
-                let same = self.store.view().digest() == snapshot.view().digest();
-                writeln!(out, "same digest: {same}")?;
+                let has_same_digest = self.store.view().digest() == snapshot.view().digest();
+                writeln!(out, "same digest: {has_same_digest}")?;
             }
             "status" => {
                 let (revision, keys, bytes) = (view.revision(), view.len(), view.value_bytes());
@@ -108,8 +109,12 @@ impl Script {
         let mut sequence = self.proposal_count;
         let mut transaction = Transaction::default();
         while let Some((name, value)) = args.next_key() {
-            let split = |at| value.split_once(at).ok_or(format!("no {at} in {value}"));
+            let split = |separator| {
+                let parts = value.split_once(separator);
+                parts.ok_or(format!("no {separator} in {value}"))
+            };
             match name {
+                // The offset keeps explicit ids apart from the automatic ids, which start at 1.
                 "id" => sequence = 1_000 + value.parse::<u64>()?,
                 "if" => {
                     let (key, mod_revision) = split('@')?;

@@ -14,8 +14,14 @@ use crate::{
 pub const GROUP: &str = "/subscriptions/s1/resourceGroups/rg";
 
 /// Builds a scheduled event for a machine. `not_before` is `None` for an event that has already started.
-pub fn event(id: &str, kind: &str, machine: &str, status: &str, not_before: Option<Timestamp>) -> Value {
-    let not_before = not_before.map(|not_before| not_before.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
+pub fn event(
+    id: &str,
+    kind: &str,
+    machine: &str,
+    status: &str,
+    not_before: Option<Timestamp>,
+) -> Value {
+    let not_before = not_before.map(|time| time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
     json!({"EventId": id, "EventType": kind, "ResourceType": "VirtualMachine", "Resources": [machine], "EventStatus": status,
         "NotBefore": not_before.unwrap_or_default(), "Description": "", "EventSource": "Platform", "DurationInSeconds": -1})
 }

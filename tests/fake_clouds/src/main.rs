@@ -1,9 +1,9 @@
 //! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for
 //! `tests/spot`.
 //!
-//! Once the file `FOLDER/MACHINE.marker_file` exists, the service announces a termination. The deadline is 30 s after the
-//! file was written. When the machine first receives the notice, the service writes the current time to `FOLDER/told`,
-//! in milliseconds since 1970.
+//! Once the file `FOLDER/MACHINE.announced` exists, the service announces a termination. The deadline is 30 s after
+//! the file was written. When the machine first receives the notice, the service writes the current time to
+//! `FOLDER/told`, in milliseconds since 1970.
 
 #![allow(
     clippy::disallowed_methods,
@@ -27,7 +27,7 @@ const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Bytes>) -> Answer {
     let marker_file = fs::metadata(folder.join(format!("{machine}.announced")));
     let announced_at = marker_file.and_then(|file| file.modified()).ok();
-    let deadline = announced_at.and_then(|announced_at| Timestamp::try_from(announced_at + NOTICE_PERIOD).ok());
+    let deadline = announced_at.and_then(|time| Timestamp::try_from(time + NOTICE_PERIOD).ok());
     state.terminations = deadline
         .map(|deadline| (machine.to_owned(), deadline))
         .into_iter()

@@ -19,14 +19,15 @@ use crate::support::{Backend, RestoreState, SaveState};
 /// The content type of an object.
 pub const JSON: &str = "application/json";
 
-/// If a body gives no data while the reader yields to other tasks this many times, the body counts as an open stream.
-const IDLE_TURNS: usize = 200;
+/// The reader of a response body yields to other tasks at most this many times while it waits for data. If no data
+/// arrives, the body is an open stream, such as a watch, and the reader stops.
+const IDLE_YIELDS_MAX: usize = 200;
 /// How many bytes of an open stream are read.
 const STREAM_BYTES_MAX: usize = 4 << 20;
 
 type AnswerFuture = Pin<Box<dyn Future<Output = Answer>>>;
 
-/// An answer.
+/// An HTTP response.
 pub struct Answer {
     pub code: u16,
     pub body: Vec<u8>,
@@ -35,12 +36,14 @@ pub struct Answer {
 /// The actix-web application, and the event loop that runs it.
 pub struct Api {
     system: SystemRunner,
+    /// The actor that holds the cluster's state, in place of Raft.
     backend: Addr<Backend>,
     send: Box<dyn Fn(TestRequest) -> AnswerFuture>,
 }
 
 impl Answer {
-    /// The body as JSON. Panics if the body has more than 128 levels, because some parsers could not read it.
+    /// The body as JSON. Panics if the body is not JSON, or is nested more than 128 levels deep. Some clients could not
+    /// parse such a body.
     pub fn json(&self) -> Value {
         let text = || String::from_utf8_lossy(&self.body);
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {}", text()))
@@ -54,9 +57,9 @@ pub fn with_api<T>(action: impl FnOnce(&Api) -> T) -> T {
         static API: Cell<Option<ManuallyDrop<Rc<Api>>>> = const { Cell::new(None) };
     }
     let restore = |api: &Api| api.system.block_on(api.backend.send(RestoreState)).is_ok();
-    // A panic in an earlier input may have ended the backend.
-    let running = API.take().filter(|api| restore(api));
-    let api = running.map_or_else(|| Rc::new(Api::start()), ManuallyDrop::into_inner);
+    // A panic in an earlier input may have stopped the backend. In that case, a new application is started.
+    let running_api = API.take().filter(|api| restore(api));
+    let api = running_api.map_or_else(|| Rc::new(Api::start()), ManuallyDrop::into_inner);
     API.set(Some(ManuallyDrop::new(Rc::clone(&api))));
     action(&api)
 }
@@ -70,7 +73,8 @@ impl Api {
             let api = Rc::clone(&api);
             Box::pin(async move {
                 let response = actix_service::Service::call(&*api, request.to_request()).await;
-                let response = response.expect("the application answers its own errors");
+                let response =
+                    response.expect("the application should turn each error into a response");
                 let code = response.status().as_u16();
                 let body = read_body(response.into_body()).await;
                 Answer { code, body }
@@ -86,7 +90,7 @@ impl Api {
             assert_eq!(created.code, 201, "{}", created.json());
         }
         let saved = api.system.block_on(api.backend.send(SaveState));
-        saved.expect("the backend runs");
+        saved.expect("the backend should be running");
         api
     }
 
@@ -133,7 +137,7 @@ impl Api {
         answer
     }
 
-    /// Checks an object that the API accepted: it can be read, printed, and written back unchanged.
+    /// Checks an object that the API accepted: it can be read, shown as a table, and written back unchanged.
     pub fn assert_round_trip(&self, uri: &str) {
         let fetched = self.request("GET", uri, JSON, b"");
         assert_eq!(fetched.code, 200, "{uri}");
@@ -141,11 +145,11 @@ impl Api {
         let table = self.request_accepting("GET", uri, JSON, TABLE, b"");
         assert_eq!(table.code, 200, "{uri}");
         assert_eq!(table.json()["kind"], "Table", "{uri}");
-        let put = self.request("PUT", uri, JSON, &fetched.body);
+        let put_answer = self.request("PUT", uri, JSON, &fetched.body);
         // Some resources do not support PUT.
-        if put.code != 405 {
-            assert_eq!(put.code, 200, "{}\nof {object}", put.json());
-            assert_eq!(put.json(), object, "{uri}");
+        if put_answer.code != 405 {
+            assert_eq!(put_answer.code, 200, "{}\nof {object}", put_answer.json());
+            assert_eq!(put_answer.json(), object, "{uri}");
         }
     }
 }
@@ -154,16 +158,16 @@ impl Api {
 async fn read_body(mut body: BoxBody) -> Vec<u8> {
     let mut bytes = Vec::new();
     while bytes.len() < STREAM_BYTES_MAX {
-        let piece = std::future::poll_fn(|cx| Pin::new(&mut body).poll_next(cx));
+        let chunk = std::future::poll_fn(|cx| Pin::new(&mut body).poll_next(cx));
         let idle = async {
-            for _ in 0..IDLE_TURNS {
+            for _ in 0..IDLE_YIELDS_MAX {
                 tokio::task::yield_now().await;
             }
         };
         tokio::select! {
             biased;
-            piece = piece => match piece {
-                Some(Ok(piece)) => bytes.extend_from_slice(&piece),
+            chunk = chunk => match chunk {
+                Some(Ok(chunk)) => bytes.extend_from_slice(&chunk),
                 Some(Err(error)) => panic!("a response body breaks off: {error}"),
                 None => break,
             },
@@ -173,7 +177,7 @@ async fn read_body(mut body: BoxBody) -> Vec<u8> {
     bytes
 }
 
-/// The initial objects beside the namespace `default`: the path at which each is created, and its content.
+/// The objects that exist before each input, in addition to the namespace `default`. Each entry is (API path, object).
 fn initial_objects() -> [(&'static str, Value); 6] {
     let labels = json!({"app": "web", "tier": "front"});
     let spec = json!({

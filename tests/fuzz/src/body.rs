@@ -1,5 +1,5 @@
-//! Target `body`: an object as a client sends it. Protobuf begins with its magic bytes, JSON with `{`; anything else is
-//! YAML.
+//! Target `body`: an object as a client sends it. An input is sent as Protobuf if it begins with `k8s\0`, as JSON if it
+//! begins with `{`, and otherwise as YAML.
 
 use std::cmp::Reverse;
 
@@ -8,31 +8,34 @@ use kagero::resource::kinds::registry::{self, Kind};
 use crate::api::{JSON, with_api};
 
 /// The input must name its kind within this many bytes. Otherwise the input is sent as a ConfigMap.
-const KIND_BYTES_MAX: usize = 1 << 10;
+const KIND_SEARCH_BYTES_MAX: usize = 1 << 10;
 
 /// Creates the object.
 pub fn run(data: &[u8]) {
-    let collection = collection(kind(data));
+    let collection_path = collection_path(kind_named_in(data));
     let content_type = match data {
         [b'k', b'8', b's', 0, ..] => "application/vnd.kubernetes.protobuf",
         [b'{', ..] => JSON,
         _ => "application/yaml",
     };
     with_api(|api| {
-        let created = api.request("POST", &collection, content_type, data);
+        let created = api.request("POST", &collection_path, content_type, data);
         if created.code == 201 {
             let created = created.json();
             let name = created["metadata"]["name"]
                 .as_str()
                 .expect("a created object has a name");
-            api.assert_round_trip(&format!("{collection}/{name}"));
+            // The name of a role may have any characters, so each byte is percent-encoded.
+            let name = name.bytes().map(|byte| format!("%{byte:02X}"));
+            let name = name.collect::<Vec<_>>().concat();
+            api.assert_round_trip(&format!("{collection_path}/{name}"));
         }
     });
 }
 
-/// The first kind that the input names. `PodTemplate` counts as that kind, and not as `Pod`.
-fn kind(data: &[u8]) -> &'static Kind {
-    let text = String::from_utf8_lossy(&data[..data.len().min(KIND_BYTES_MAX)]);
+/// The first kind that the input names. The longest name wins, so the text `PodTemplate` does not count as `Pod`.
+fn kind_named_in(data: &[u8]) -> &'static Kind {
+    let text = String::from_utf8_lossy(&data[..data.len().min(KIND_SEARCH_BYTES_MAX)]);
     let mentions = registry::kinds().iter();
     let mentions = mentions.filter_map(|kind| Some((text.find(kind.kind)?, kind)));
     let first = mentions
@@ -42,7 +45,7 @@ fn kind(data: &[u8]) -> &'static Kind {
 }
 
 /// The API path at which objects of a kind are created.
-pub fn collection(kind: &Kind) -> String {
+pub fn collection_path(kind: &Kind) -> String {
     let root = if kind.group.is_empty() { "api" } else { "apis" };
     let namespace = if kind.namespaced {
         "namespaces/default/"

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use kagero::resource::cel::{Patterns, Program, object};
+use kagero::resource::cel::{Patterns, Program, from_json};
 use serde_json::json;
 
 /// The step limit of an expression. Real rules have a higher limit; the low limit lets the fuzzer try more inputs.
 const STEPS_MAX: usize = 200_000;
 
-/// Evaluates the expression twice; both results must be equal.
+/// Evaluates the expression twice. Both runs must agree on success or failure, and must use the same number of steps.
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
@@ -22,10 +22,13 @@ pub fn run(data: &[u8]) {
     });
     let old_value = json!({"a": 2, "l": []});
     let evaluate = || {
-        let variables = [("self", object(&value)), ("oldSelf", object(&old_value))];
-        let mut steps = STEPS_MAX;
-        let result = program.run(BTreeMap::from(variables), &mut steps);
-        (result.is_ok(), steps)
+        let variables = [
+            ("self", from_json(&value)),
+            ("oldSelf", from_json(&old_value)),
+        ];
+        let mut steps_left = STEPS_MAX;
+        let result = program.run(BTreeMap::from(variables), &mut steps_left);
+        (result.is_ok(), steps_left)
     };
     assert_eq!(evaluate(), evaluate(), "{text}");
 }

@@ -1,8 +1,9 @@
-//! Target `cluster`: the controllers and the scheduler work on objects that the API has accepted. Each line is a step:
+//! Target `cluster`: the controllers and the scheduler work on objects that the API has accepted. Each line of the
+//! input is a step:
 //!
 //! - `put OBJECT` creates the object, or merges it into the existing one.
-//! - `status OBJECT` merges it into the status of all objects of its kind, as a node or a client might.
-//! - `delete OBJECT` deletes the first object of its kind; its other fields are the options of the deletion.
+//! - `status OBJECT` merges the object into the status of all objects of its kind, as a node or a client might.
+//! - `delete OBJECT` deletes the first object of the given kind. The other fields of `OBJECT` are the delete options.
 //! - `wait SECONDS` advances the clock.
 
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ use kagero::control::{Bootstrap, Controller, controllers, pod_events};
 use kagero::resource::kinds::registry::{Kind, kinds};
 use kagero::resource::schema::document;
 use kagero::resource::{
-    Cache, Deletion, ObjectKey, Options, PatchType, PodSecurity, Request, Stamp, Verb, plan,
+    Cache, Deletion, ObjectKey, Options, PatchType, PlanInputs, PodSecurity, Request, Verb, plan,
 };
 use kagero::schedule;
 use kagero::store::{Command, ProposalId, Store};
@@ -24,31 +25,32 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::json;
 
-/// These limits keep an input short, also if it asks for a million replicas.
+/// This limit and the next two keep the run of an input short, even if the input asks for a million replicas.
 const STEPS_MAX: usize = 12;
 const ROUNDS_PER_STEP_MAX: usize = 4;
-const WRITES_PER_OUTCOME_MAX: usize = 4;
+const WRITES_PER_RECONCILE_MAX: usize = 4;
 
 static CONTROLLERS: LazyLock<Vec<Box<dyn Controller>>> =
     LazyLock::new(|| controllers(Bootstrap::default()));
 /// The state of a new cluster with two nodes, as a snapshot and as a cache.
 static NEW_CLUSTER: LazyLock<(Bytes, Cache)> = LazyLock::new(|| {
     let mut leader = Leader::new(Store::new(), Cache::default());
+    // The first controller creates the objects that a new cluster begins with.
     let initial_keys = CONTROLLERS[0].initial_keys().into_iter();
     leader.queue.extend(initial_keys.map(|key| (0, key)));
-    leader.work();
+    leader.run_controllers_and_scheduler();
     for name in ["n1", "n2"] {
         let labels = json!({"kubernetes.io/hostname": name, "zone": name});
         let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi", "pods": "110"},
             "conditions": [{"type": "Ready", "status": "True"}], "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}]});
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}, "status": status});
-        leader.step(&format!("put {node}"));
-        leader.work();
+        leader.execute_step(&format!("put {node}"));
+        leader.run_controllers_and_scheduler();
     }
     (leader.store.snapshot().encode(), leader.cache)
 });
 
-/// Takes the steps, and lets the leader work after each.
+/// Executes the steps. After each step, runs the controllers and the scheduler.
 pub fn run(data: &[u8]) {
     run_steps(&String::from_utf8_lossy(data));
 }
@@ -57,16 +59,17 @@ fn run_steps(steps: &str) -> Leader {
     let (snapshot, cache) = &*NEW_CLUSTER;
     let mut leader = Leader::new(Store::restore(snapshot).unwrap(), cache.clone());
     for line in steps.lines().take(STEPS_MAX) {
-        leader.step(line);
-        leader.work();
+        leader.execute_step(line);
+        leader.run_controllers_and_scheduler();
     }
     leader
 }
 
+/// The state of a leader, without Raft and without actors.
 struct Leader {
     store: Store,
     cache: Cache,
-    scheduler: schedule::Cluster,
+    scheduler_view: schedule::Cluster,
     now: Timestamp,
     entropy: StdRng,
     /// What to reconcile next: the index of a controller, and a key.
@@ -79,7 +82,7 @@ impl Leader {
     fn new(store: Store, cache: Cache) -> Self {
         Self {
             store,
-            scheduler: schedule::Cluster::of(&cache),
+            scheduler_view: schedule::Cluster::of(&cache),
             cache,
             now: Timestamp::from_second(1_767_225_600).unwrap(),
             entropy: StdRng::seed_from_u64(1),
@@ -88,10 +91,10 @@ impl Leader {
         }
     }
 
-    /// Returns `None` if the line is not a step.
-    fn step(&mut self, line: &str) -> Option<()> {
-        let (word, rest) = line.split_once(' ')?;
-        if word == "wait" {
+    /// Executes one line of the input. Returns `None` if the line is not a valid step.
+    fn execute_step(&mut self, line: &str) -> Option<()> {
+        let (command, rest) = line.split_once(' ')?;
+        if command == "wait" {
             let seconds: u32 = rest.parse().ok()?;
             self.now += Duration::from_secs(seconds.into());
             self.queue.append(&mut self.delayed);
@@ -108,7 +111,7 @@ impl Leader {
             .range(&prefix)
             .filter_map(|(key, _)| key.rsplit('/').next());
         let merge = Verb::Patch(PatchType::Merge, object.clone());
-        let requests = match word {
+        let requests = match command {
             "put" => match names.find(|name| object["metadata"]["name"] == *name) {
                 Some(name) => vec![request(kind, Some(name), None, merge)],
                 None => vec![request(kind, None, None, Verb::Create(object))],
@@ -140,14 +143,15 @@ impl Leader {
         Some(())
     }
 
-    /// Applies the request, unless the planner refuses it, and tells the controllers and the scheduler what has changed.
+    /// Applies the request, unless the API's checks refuse it, and tells the controllers and the scheduler what has
+    /// changed.
     fn submit(&mut self, request: &Request) {
-        let mut stamp = Stamp {
+        let mut inputs = PlanInputs {
             now: self.now,
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
         };
-        let planned = plan(&self.store.view(), request, &mut stamp);
+        let planned = plan(&self.store.view(), request, &mut inputs);
         for transaction in planned.into_iter().flat_map(|plan| plan.transactions) {
             let command = Command {
                 id: ProposalId {
@@ -165,10 +169,10 @@ impl Leader {
                 "the cache cannot read an accepted object: {unreadable:?}"
             );
             for change in &changes {
-                self.scheduler.apply_change(change, &self.cache);
+                self.scheduler_view.apply_change(change, &self.cache);
                 for (index, controller) in CONTROLLERS.iter().enumerate() {
                     let mut keys = controller.keys_for(change, &self.cache);
-                    if let Some(owner) = controller.owner(change, &self.cache) {
+                    if let Some(owner) = controller.changed_owner_id(change, &self.cache) {
                         keys.extend(controller.dependents(&owner, &self.cache, None));
                     }
                     if controller.may_adopt(change, &self.cache) {
@@ -181,17 +185,17 @@ impl Leader {
     }
 
     /// Runs the controllers for some rounds, and then the scheduler.
-    fn work(&mut self) {
+    fn run_controllers_and_scheduler(&mut self) {
         for _ in 0..ROUNDS_PER_STEP_MAX {
             for (index, key) in std::mem::take(&mut self.queue) {
                 let outcome =
                     CONTROLLERS[index].reconcile(&self.cache, &key, self.now, &mut self.entropy);
-                // A leader logs such an error, and tries again later.
+                // Errors of `reconcile` are ignored here. A real leader logs them and tries again later.
                 let outcome = outcome.unwrap_or_default();
                 if outcome.requeue_after.is_some() {
                     self.delayed.insert((index, key));
                 }
-                for write in outcome.writes.iter().take(WRITES_PER_OUTCOME_MAX) {
+                for write in outcome.writes.iter().take(WRITES_PER_RECONCILE_MAX) {
                     self.submit(&write.request);
                 }
             }
@@ -203,8 +207,8 @@ impl Leader {
         let pending: Vec<_> = pending
             .map(|(key, pod)| (key.clone(), pod.clone()))
             .collect();
-        let scheduler = self.scheduler.with_storage(&self.cache);
-        for binding in schedule::plan(&scheduler, &pending, &mut self.entropy).bindings {
+        let scheduler_view = self.scheduler_view.with_cache(&self.cache);
+        for binding in schedule::plan(&scheduler_view, &pending, &mut self.entropy).bindings {
             let request = schedule::bind(self.cache.get::<Pod>(&binding.pod).unwrap(), &binding);
             self.submit(&request);
         }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use crate::api::{JSON, with_api};
 use crate::patch::content_type_and_query;
 
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-const THINGS: &str = "/apis/example.com/v1/namespaces/default/things";
+const DEFINITIONS_PATH: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const THINGS_PATH: &str = "/apis/example.com/v1/namespaces/default/things";
 
-/// Defines the resource, and uses it.
+/// Creates the CustomResourceDefinition. Then creates and patches an object of that resource.
 pub fn run(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();
@@ -30,24 +30,29 @@ pub fn run(data: &[u8]) {
     // A transition rule, such as `self > oldSelf`, may correctly refuse an object that is written back unchanged.
     let has_transition_rule = schema.to_string().contains("oldSelf");
     with_api(|api| {
-        let defined = api.request("POST", DEFINITIONS, JSON, definition.to_string().as_bytes());
-        if defined.code != 201 {
+        let definition_answer = api.request(
+            "POST",
+            DEFINITIONS_PATH,
+            JSON,
+            definition.to_string().as_bytes(),
+        );
+        if definition_answer.code != 201 {
             return;
         }
-        api.assert_round_trip(&format!("{DEFINITIONS}/things.example.com"));
-        let object = format!("{THINGS}/t");
+        api.assert_round_trip(&format!("{DEFINITIONS_PATH}/things.example.com"));
+        let object_path = format!("{THINGS_PATH}/t");
         for line in lines {
             let (format, body) = line.split_once(' ').unwrap_or_default();
             let answer = if format == "create" {
-                api.request("POST", THINGS, JSON, body.as_bytes())
+                api.request("POST", THINGS_PATH, JSON, body.as_bytes())
             } else {
                 let (content_type, query) = content_type_and_query(format);
-                let uri = format!("{object}{query}");
+                let uri = format!("{object_path}{query}");
                 api.request("PATCH", &uri, &content_type, body.as_bytes())
             };
-            let exists = || api.request("GET", &object, "", b"").code == 200;
+            let exists = || api.request("GET", &object_path, "", b"").code == 200;
             if [200, 201].contains(&answer.code) && !has_transition_rule && exists() {
-                api.assert_round_trip(&object);
+                api.assert_round_trip(&object_path);
             }
         }
     });

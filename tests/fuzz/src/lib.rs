@@ -1,7 +1,8 @@
 //! Fuzz targets. Each target passes arbitrary bytes to code that parses input in a node, and panics if that code
 //! misbehaves. `README.md` in this crate explains how to run the targets.
 //!
-//! They use the interfaces that an attacker could reach: the API over HTTP, and the peer protocol over a connection.
+//! The targets use the interfaces that an attacker could reach: the API over HTTP, and the peer protocol over a
+//! connection.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -19,7 +20,7 @@ mod query;
 #[path = "../../support/mod.rs"]
 mod support;
 
-/// A target.
+/// A fuzz target: a function that runs one input.
 pub type Target = fn(&[u8]);
 
 /// All targets by name; each has a corpus of the same name.
@@ -47,14 +48,14 @@ mod tests {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("corpus")
             .join(name);
-        let mut files = 0;
+        let mut input_count = 0;
         for entry in std::fs::read_dir(corpus).unwrap() {
             let path = entry.unwrap().path();
             println!("{}", path.display());
             target(&std::fs::read(path).unwrap());
-            files += 1;
+            input_count += 1;
         }
-        assert!(files > 5, "the corpus has only {files} inputs");
+        assert!(input_count > 5, "the corpus has only {input_count} inputs");
     }
 
     #[test]

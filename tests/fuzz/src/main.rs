@@ -1,10 +1,12 @@
 //! Runs one target under libFuzzer: `KAGERO_FUZZ=body fuzz FOLDER… | FILE`. The script `run` in this directory builds
 //! and starts it.
 //!
-//! An input fails if it causes a panic, or needs more processor time or memory than allowed. `run` sets two more
-//! variables. `KAGERO_FUZZ_SECONDS` ends the run after that much processor time, unless it is 0. With
-//! `KAGERO_FUZZ_FOLDER` the run continues after a panic, so that one long run finds several bugs. The first input for
-//! each panicking line of code is saved in that folder's `failures`.
+//! An input fails if it causes a panic, or needs more processor time or memory than allowed. The script sets two more
+//! environment variables:
+//!
+//! - `KAGERO_FUZZ_SECONDS` stops the fuzzer after that much processor time. 0 means no limit.
+//! - With `KAGERO_FUZZ_FOLDER`, the fuzzer continues after a panic, so that it can find several bugs. For each line of
+//!   code that panics, the first input is saved in the subfolder `failures`.
 
 #![no_main]
 
@@ -22,27 +24,28 @@ use libfuzzer_sys::{fuzz_mutator, fuzz_target, fuzzer_mutate};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Additional memory in bytes that any input may cause, for tables that are created once and for buffers.
+/// The memory in bytes that every input may allocate. It covers buffers, and tables that are created on first use.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// Additional memory for each byte of the input. A JSON value takes 32 bytes, and there may be several copies.
 const MEMORY_PER_BYTE_MAX: usize = 1 << 10;
-/// An input must not block a node, because its other clients would wait. This build is five times slower than a node.
+/// The maximum processor time for one input. A slow input would block the other clients of a real node. The limit is
+/// generous, because the fuzzing build is five times slower than a normal build.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[global_allocator]
-static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
+static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
-static RUN: LazyLock<Run> = LazyLock::new(Run::from_environment);
+static SETTINGS: LazyLock<Settings> = LazyLock::new(Settings::from_environment);
 /// The input that is being tried.
-static INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+static CURRENT_INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
-struct Run {
+struct Settings {
     target: Target,
-    time_max: Option<Duration>,
+    total_time_max: Option<Duration>,
     mutator: Mutator,
 }
 
-impl Run {
+impl Settings {
     fn from_environment() -> Self {
         let name = env::var("KAGERO_FUZZ").unwrap_or_default();
         let Some((_, target)) = TARGETS.into_iter().find(|(other, _)| *other == name) else {
@@ -51,30 +54,38 @@ impl Run {
         };
         let seconds = env::var("KAGERO_FUZZ_SECONDS").map_or(Ok(0), |text| text.parse());
         let seconds = seconds.expect("KAGERO_FUZZ_SECONDS must be a number");
-        let mut texts = String::new();
+        let mut string_values = String::new();
         if let Some(folder) = env::var_os("KAGERO_FUZZ_FOLDER").map(PathBuf::from) {
-            texts = fs::read_to_string(folder.join("texts")).expect("`run` writes this file");
+            string_values = fs::read_to_string(folder.join("texts"))
+                .expect("the script `run` should have written this file");
             save_inputs_on_panic(folder.join("failures"), name);
         }
         Self {
             target,
-            time_max: (seconds > 0).then(|| Duration::from_secs(seconds)),
-            mutator: Mutator::new(&texts),
+            total_time_max: (seconds > 0).then(|| Duration::from_secs(seconds)),
+            mutator: Mutator::new(&string_values),
         }
     }
 }
 
 /// Replaces libFuzzer's panic hook, which ends the process.
 fn save_inputs_on_panic(folder: PathBuf, target: String) {
-    let places = Mutex::new(BTreeSet::new());
+    let seen_locations = Mutex::new(BTreeSet::new());
     panic::set_hook(Box::new(move |panic| {
-        let place = panic.location().expect("a panic has a location");
-        let place = format!("{}-{}", place.file(), place.line()).replace(['/', '.'], "_");
-        let file = folder.join(format!("{target}-{place}"));
-        if places.lock().expect("no panic here").insert(place) {
-            fs::write(&file, &*INPUT.lock().expect("no panic here"))
-                .expect("`run` made the folder");
-            // `run` looks for these words, which libFuzzer uses too.
+        let location = panic.location().expect("a panic has a location");
+        let location = format!("{}-{}", location.file(), location.line()).replace(['/', '.'], "_");
+        let file = folder.join(format!("{target}-{location}"));
+        if seen_locations
+            .lock()
+            .expect("the lock is not poisoned")
+            .insert(location)
+        {
+            fs::write(
+                &file,
+                &*CURRENT_INPUT.lock().expect("the lock is not poisoned"),
+            )
+            .expect("the script `run` should have created the folder");
+            // The script `run` searches the log for `Test unit written to`. libFuzzer prints the same words.
             eprintln!("{panic}\nTest unit written to {}", file.display());
         }
     }));
@@ -86,27 +97,30 @@ fn processor_time() -> Duration {
 }
 
 fuzz_target!(|data: &[u8]| {
-    let run = &*RUN;
-    data.clone_into(&mut INPUT.lock().expect("no panic here"));
+    let settings = &*SETTINGS;
+    data.clone_into(&mut CURRENT_INPUT.lock().expect("the lock is not poisoned"));
     let allowed_bytes = MEMORY_BYTES_MAX + MEMORY_PER_BYTE_MAX * data.len();
     // Setting the limit cannot fail, because it is never below the allocated size.
-    let _ = MEMORY.set_limit(MEMORY.allocated() + allowed_bytes);
-    // The panic hook has already reported a panic.
+    let _ = ALLOCATOR.set_limit(ALLOCATOR.allocated() + allowed_bytes);
+    // The result is ignored, because the panic hook reports each panic.
     let _ = panic::catch_unwind(|| {
         let began = processor_time();
-        (run.target)(data);
+        (settings.target)(data);
         let time = processor_time().saturating_sub(began);
         assert!(time < INPUT_TIME_MAX, "the input took {time:?}");
     });
-    let _ = MEMORY.set_limit(usize::MAX);
-    if run.time_max.is_some_and(|max| processor_time() > max) {
-        // On this signal, libFuzzer prints its figures and exits with 0.
+    let _ = ALLOCATOR.set_limit(usize::MAX);
+    if settings
+        .total_time_max
+        .is_some_and(|max| processor_time() > max)
+    {
+        // On this signal, libFuzzer prints its statistics and exits with 0.
         kill_process(getpid(), Signal::USR1).expect("a process may signal itself");
     }
 });
 
 fuzz_mutator!(|data: &mut [u8], size: usize, size_max: usize, seed: u32| {
-    match RUN.mutator.mutate(&data[..size], seed.into()) {
+    match SETTINGS.mutator.mutate(&data[..size], seed.into()) {
         Some(changed) if changed.len() <= size_max => {
             data[..changed.len()].copy_from_slice(&changed);
             changed.len()

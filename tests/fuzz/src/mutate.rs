@@ -38,11 +38,11 @@ pub struct Mutator {
     texts: Vec<String>,
 }
 
-/// One change of one JSON document.
-struct Change<'a> {
-    chance: StdRng,
+/// Makes one random change to a JSON document.
+struct RandomEditor<'a> {
+    entropy: StdRng,
     texts: &'a [String],
-    /// The whole input. Its words are the names that its objects know each other by.
+    /// The whole input. Its strings are reused as new values, so that objects can refer to each other by name.
     input: &'a str,
 }
 
@@ -53,28 +53,29 @@ impl Mutator {
         Self { texts }
     }
 
-    /// Returns the changed input. `None` leaves the change to libFuzzer: always if the input has no JSON, and for a
-    /// quarter of the other seeds.
+    /// Returns the changed input. If the result is `None`, libFuzzer changes the input itself. That happens if the
+    /// input has no JSON, and also in a quarter of all other calls.
     pub fn mutate(&self, input: &[u8], seed: u64) -> Option<Vec<u8>> {
         let input = std::str::from_utf8(input).ok()?;
-        let mut change = Change {
-            chance: StdRng::seed_from_u64(seed),
+        let mut editor = RandomEditor {
+            entropy: StdRng::seed_from_u64(seed),
             texts: &self.texts,
             input,
         };
-        if change.one_in(4) {
+        if editor.one_in(4) {
             return None;
         }
-        if let Some(changed) = change.document(input) {
+        if let Some(changed) = editor.change_document(input) {
             return Some(changed.into_bytes());
         }
         let mut lines: Vec<String> = input.lines().map(str::to_owned).collect();
-        let at = change.index(lines.len())?;
+        let at = editor.random_index(lines.len())?;
         let start = lines[at].find(['{', '['])?;
-        let changed = lines[at][..start].to_owned() + &change.document(&lines[at][start..])?;
-        if change.one_in(8) {
-            let later = change.chance.random_range(at + 1..=lines.len());
-            lines.insert(later, changed);
+        let changed =
+            lines[at][..start].to_owned() + &editor.change_document(&lines[at][start..])?;
+        if editor.one_in(8) {
+            let later_position = editor.entropy.random_range(at + 1..=lines.len());
+            lines.insert(later_position, changed);
         } else {
             lines[at] = changed;
         }
@@ -82,20 +83,22 @@ impl Mutator {
     }
 }
 
-impl Change<'_> {
+impl RandomEditor<'_> {
+    /// Returns true with a probability of 1 in `times`.
     fn one_in(&mut self, times: u32) -> bool {
-        self.chance.random_ratio(1, times)
+        self.entropy.random_ratio(1, times)
     }
 
-    fn index(&mut self, length: usize) -> Option<usize> {
-        (length > 0).then(|| self.chance.random_range(0..length))
+    fn random_index(&mut self, length: usize) -> Option<usize> {
+        (length > 0).then(|| self.entropy.random_range(0..length))
     }
 
     fn choose<T: Copy>(&mut self, values: &[T]) -> T {
-        *values.choose(&mut self.chance).unwrap()
+        *values.choose(&mut self.entropy).unwrap()
     }
 
-    fn document(&mut self, text: &str) -> Option<String> {
+    /// Returns the changed document, or `None` if `text` is not JSON.
+    fn change_document(&mut self, text: &str) -> Option<String> {
         let mut value: Value = serde_json::from_str(text).ok()?;
         let (version, kind) = (value["apiVersion"].as_str(), value["kind"].as_str());
         let is_root =
@@ -108,13 +111,16 @@ impl Change<'_> {
         Some(value.to_string())
     }
 
-    /// Changes the value, or a part of it.
+    /// Changes the value, or a part of it. `shape` is the value's type in the schema, if the type is known.
     fn change(&mut self, value: &mut Value, shape: Option<Shape>) {
         match value {
             Value::Object(fields) => self.change_object(fields, shape),
             Value::Array(items) => {
                 let shape = shape.map(Shape::element);
-                match (self.index(items.len()), self.chance.random_range(0..10)) {
+                match (
+                    self.random_index(items.len()),
+                    self.entropy.random_range(0..10),
+                ) {
                     (None, _) | (_, 0) => items.push(self.new_value(shape, NEW_LEVELS_MAX)),
                     (Some(at), 1) => drop(items.remove(at)),
                     (Some(at), 2) => {
@@ -124,55 +130,58 @@ impl Change<'_> {
                     (Some(at), _) => self.change(&mut items[at], shape),
                 }
             }
-            Value::String(_) if shape.is_none() && !self.one_in(4) => *value = json!(self.text()),
+            Value::String(_) if shape.is_none() && !self.one_in(4) => {
+                *value = json!(self.random_text())
+            }
             Value::Number(_) if shape.is_none() && !self.one_in(4) => {
-                *value = json!(self.choose(&NUMBERS))
+                *value = json!(self.choose(&NUMBERS));
             }
             _ => *value = self.new_value(shape, NEW_LEVELS_MAX),
         }
     }
 
     fn change_object(&mut self, fields: &mut Map<String, Value>, shape: Option<Shape>) {
-        let known = match shape {
+        let schema_fields = match shape {
             Some(Shape::One(Leaf::Object(id))) => id.get().fields(),
             _ => &[],
         };
         let shape_of = |name: &str| match shape? {
-            Shape::One(_) => Some(known.iter().find(|field| field.name == name)?.shape),
+            Shape::One(_) => Some(schema_fields.iter().find(|field| field.name == name)?.shape),
             map => Some(map.element()),
         };
-        // A part with more in it is chosen more often.
-        let weighed: Vec<_> = fields
+        // A field that contains more values is chosen more often.
+        let weighted_names: Vec<_> = fields
             .iter()
-            .map(|(name, part)| (name.clone(), count(part)))
+            .map(|(name, part)| (name.clone(), value_count(part)))
             .collect();
-        let existing = weighed.choose_weighted(&mut self.chance, |(_, weight)| *weight);
-        match (existing, self.chance.random_range(0..12)) {
+        let existing = weighted_names.choose_weighted(&mut self.entropy, |(_, weight)| *weight);
+        match (existing, self.entropy.random_range(0..12)) {
             (Err(_), _) | (_, 0..4) => {
-                let field = known.choose(&mut self.chance);
-                let name = field.map_or_else(|| self.text(), |field| field.name.to_owned());
+                let field = schema_fields.choose(&mut self.entropy);
+                let name = field.map_or_else(|| self.random_text(), |field| field.name.to_owned());
                 let value = self.new_value(shape_of(&name), NEW_LEVELS_MAX);
                 fields.entry(name).or_insert(value);
             }
+            // Only small fields are removed, so that most of the input is kept.
             (Ok((name, weight)), 4) if *weight < 8 => drop(fields.remove(name)),
             (Ok((name, _)), _) => self.change(&mut fields[name], shape_of(name)),
         }
     }
 
     fn new_value(&mut self, shape: Option<Shape>, levels: usize) -> Value {
-        let any = [
+        let untyped_leaves = [
             Leaf::String,
             Leaf::Int64,
             Leaf::Bool,
             Leaf::Raw,
             Leaf::Fields,
         ];
-        let shape = shape.unwrap_or_else(|| Shape::One(self.choose(&any)));
+        let shape = shape.unwrap_or_else(|| Shape::One(self.choose(&untyped_leaves)));
         let leaf = match shape {
             Shape::One(leaf) => leaf,
             Shape::List(_) => return json!([self.new_value(Some(shape.element()), levels)]),
             Shape::Map(_) | Shape::MapOfLists(_) => {
-                return json!({self.text(): self.new_value(Some(shape.element()), levels)});
+                return json!({self.random_text(): self.new_value(Some(shape.element()), levels)});
             }
         };
         match leaf {
@@ -182,7 +191,7 @@ impl Change<'_> {
             Leaf::Int32 | Leaf::Int64 | Leaf::Number | Leaf::IntOrString => {
                 json!(self.choose(&NUMBERS))
             }
-            Leaf::String => json!(self.text()),
+            Leaf::String => json!(self.random_text()),
             Leaf::Bool => json!(self.one_in(2)),
             Leaf::Quantity => json!(self.choose(&QUANTITIES)),
             Leaf::Time => json!(format!("{}Z", self.choose(&TIMES))),
@@ -208,23 +217,24 @@ impl Change<'_> {
         }
     }
 
-    fn text(&mut self) -> String {
+    fn random_text(&mut self) -> String {
         let from_input: Vec<&str> = self.input.split('"').skip(1).step_by(2).collect();
-        let text = match self.chance.random_range(0..16) {
+        let text = match self.entropy.random_range(0..16) {
+            // These lengths are at or just above Kubernetes' limits for names.
             0 => return "a".repeat(self.choose(&[52, 63, 64, 253])),
-            1..6 => from_input.choose(&mut self.chance).copied(),
-            6..11 => self.texts.choose(&mut self.chance).map(String::as_str),
+            1..6 => from_input.choose(&mut self.entropy).copied(),
+            6..11 => self.texts.choose(&mut self.entropy).map(String::as_str),
             _ => None,
         };
         text.unwrap_or_else(|| self.choose(&TEXTS)).to_owned()
     }
 }
 
-/// The number of values in a value, with itself.
-fn count(value: &Value) -> usize {
+/// The number of JSON values in `value`, including `value` itself and all nested values.
+fn value_count(value: &Value) -> usize {
     1 + match value {
-        Value::Object(fields) => fields.values().map(count).sum(),
-        Value::Array(items) => items.iter().map(count).sum(),
+        Value::Object(fields) => fields.values().map(value_count).sum(),
+        Value::Array(items) => items.iter().map(value_count).sum(),
         _ => 0,
     }
 }

@@ -1,11 +1,12 @@
-//! Target `patch`: the first line names an object of `api.rs` (`deployments/web`, `pods/web/status`). Each further line
-//! is a patch with its format: `json [{"op": …}]`, `merge {…}`, `strategic {…}`, or `apply {…}` and `force {…}` for a
-//! configuration. The patches are applied one after the other.
+//! Target `patch`: the first line names one of the initial objects in `api.rs`, such as `deployments/web` or
+//! `pods/web/status`. Each further line is a format and a patch: `json [{"op": …}]`, `merge {…}`, `strategic {…}`,
+//! `apply {…}` or `force {…}`. The last two formats are server-side apply, without and with `force=true`. The patches
+//! are applied one after the other.
 
 use kagero::resource::kinds::registry;
 
 use crate::api::with_api;
-use crate::body::collection;
+use crate::body::collection_path;
 
 /// Patches the object.
 pub fn run(data: &[u8]) {
@@ -20,8 +21,8 @@ pub fn run(data: &[u8]) {
         return;
     };
     let name = subpath.split('/').next().unwrap_or_default();
-    let object_path = format!("{}/{name}", collection(kind));
-    let patch_path = format!("{}/{subpath}", collection(kind));
+    let object_path = format!("{}/{name}", collection_path(kind));
+    let patch_path = format!("{}/{subpath}", collection_path(kind));
     with_api(|api| {
         let mut was_patched = false;
         for line in lines {

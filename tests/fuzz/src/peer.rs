@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 
 /// Id of the cluster whose node lists are read.
-const CLUSTER: u64 = 0xab;
+const CLUSTER_ID: u64 = 0xab;
 
 /// Parses data as a node does when a peer or the object store sends it.
 pub fn run(data: &[u8]) {
@@ -28,27 +28,28 @@ pub fn run(data: &[u8]) {
     match kind_byte {
         // Everything that is sent over a connection, beginning with the greeting.
         b'c' => fuzz_connection(rest),
-        // One message, of either direction.
+        // One message, from the node that dialled or from the node that listens.
         b'd' => fuzz_message::<FromDialler>(rest),
         b'l' => fuzz_message::<FromListener>(rest),
         // The payload of a log entry.
-        b'e' => fuzz_entry(rest),
+        b'e' => fuzz_log_entry(rest),
         // A snapshot of the store without its checksum.
         b's' => fuzz_snapshot(rest),
         // An object of the archive.
-        b'o' => fuzz_object(rest),
+        b'o' => fuzz_archive_object(rest),
         _ => {}
     }
 }
 
-/// How often to yield, so that the tasks of a closed connection can finish. Otherwise these tasks would accumulate.
-const CLEANUP_TURNS: usize = 4;
+/// How many times `block_on` yields at the end, so that the tasks of a closed connection can finish. Otherwise these
+/// tasks would accumulate.
+const CLEANUP_YIELDS: usize = 4;
 
 /// Runs a future on the thread's event loop.
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     let work = async {
         let output = work.await;
-        for _ in 0..CLEANUP_TURNS {
+        for _ in 0..CLEANUP_YIELDS {
             tokio::task::yield_now().await;
         }
         output
@@ -62,7 +63,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 /// The local end of a connection whose other end has sent these pieces and was then closed.
 async fn stream_with(pieces: &[&[u8]]) -> DuplexStream {
     let bytes = pieces.iter().map(|piece| piece.len()).sum::<usize>();
-    // Enough capacity for the data and for the responses.
+    // The buffer holds all pieces, so writing them does not block.
     let (local, mut remote) = duplex(bytes + 1);
     for piece in pieces {
         remote
@@ -84,8 +85,8 @@ fn fuzz_connection(written_bytes: &[u8]) {
 
 fn fuzz_message<M: Serialize + DeserializeOwned + Debug>(body: &[u8]) {
     block_on(async {
-        let header = (body.len() as u32).to_be_bytes();
-        let stream = stream_with(&[&header, body]).await;
+        let length_prefix = (body.len() as u32).to_be_bytes();
+        let stream = stream_with(&[&length_prefix, body]).await;
         let (outbox, inbox) = frames::open::<(), M>(Box::new(stream));
         assert_messages_round_trip(outbox, inbox).await;
     });
@@ -105,7 +106,7 @@ where
     }
 }
 
-fn fuzz_entry(payload: &[u8]) {
+fn fuzz_log_entry(payload: &[u8]) {
     let Ok(command) = Command::decode(payload) else {
         return;
     };
@@ -113,19 +114,19 @@ fn fuzz_entry(payload: &[u8]) {
     assert_eq!(decoded.encode(), command.encode(), "{command:?}");
     let mut store = Store::new();
     store.apply(&command);
-    assert_round_trip(&store);
+    assert_snapshot_round_trip(&store);
 }
 
 fn fuzz_snapshot(body: &[u8]) {
-    let sealed = [body, &checksum(body).to_le_bytes()].concat();
-    if let Ok(store) = Store::restore(&sealed) {
+    let snapshot = [body, &checksum(body).to_le_bytes()].concat();
+    if let Ok(store) = Store::restore(&snapshot) {
         assert_accepts_a_write(store);
     }
 }
 
 /// Checks that a restored store accepts a write, because a node that starts from a snapshot must apply later writes.
 fn assert_accepts_a_write(mut store: Store) {
-    assert_round_trip(&store);
+    assert_snapshot_round_trip(&store);
     let keys: Vec<String> = store
         .view()
         .range("")
@@ -152,11 +153,11 @@ fn assert_accepts_a_write(mut store: Store) {
         time_ms: 0,
         transaction,
     });
-    assert_round_trip(&store);
+    assert_snapshot_round_trip(&store);
 }
 
 /// Checks that a store is the same after encoding and restoring its snapshot.
-fn assert_round_trip(store: &Store) {
+fn assert_snapshot_round_trip(store: &Store) {
     let snapshot = store.snapshot().encode();
     let decoded = Store::restore(&snapshot).expect("encoded data should decode");
     assert_eq!(decoded.view().digest(), store.view().digest());
@@ -194,7 +195,7 @@ impl Objects for SingleObjectStore {
 }
 
 /// Reads an object of the archive; the first line of the data is its name.
-fn fuzz_object(data: &[u8]) {
+fn fuzz_archive_object(data: &[u8]) {
     let end = data.iter().position(|byte| *byte == b'\n');
     let (name, content) = data.split_at(end.unwrap_or(data.len()));
     let content = Bytes::copy_from_slice(content.get(1..).unwrap_or_default());
@@ -208,7 +209,7 @@ fn fuzz_object(data: &[u8]) {
     block_on(async {
         let _ = archive.claims().await;
         let _ = archive.claim_of(0).await;
-        let _ = archive.newest_node_list(CLUSTER).await;
+        let _ = archive.newest_node_list(CLUSTER_ID).await;
         if let Ok(Some(found)) = archive.newest_snapshot(None).await {
             assert_accepts_a_write(found.store);
         }
@@ -224,7 +225,8 @@ mod tests {
 
     use super::*;
 
-    fn write(name: &str, kind_byte: u8, content: &[u8]) {
+    /// Writes one input of the corpus.
+    fn write_input(name: &str, kind_byte: u8, content: &[u8]) {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/peer");
         std::fs::write(corpus.join(name), [&[kind_byte], content].concat()).unwrap();
     }
@@ -233,6 +235,7 @@ mod tests {
         rmp_serde::to_vec_named(&serde_json::from_value::<M>(message).unwrap()).unwrap()
     }
 
+    // In these samples, `[123, 125]` is the text `{}` as bytes.
     fn configuration() -> Value {
         json!({"voters": [1, 2], "outgoing": [1], "learners": [3], "contacts": {"1": [123, 125], "2": [], "3": []}})
     }
@@ -248,12 +251,13 @@ mod tests {
             "operations": [{"Put": {"key": "pods/default/a", "value": [123, 125]}}, {"Delete": {"key": "b"}}]}})
     }
 
-    fn description() -> Value {
+    fn node_description() -> Value {
         json!({"container_runtime_version": "docker://20", "kernel_version": "6.1", "os_image": "Debian", "cpu_millis": 2000,
                "memory_bytes": 1024, "pods_max": 110, "addresses": ["10.0.0.1", "::1"], "problem": null, "active_pods": 1,
                "running_pods": 1, "unclaimed_pods": 0, "usage": [], "number": 7})
     }
 
+    /// Sample messages of the node that dials, each with its file name in the corpus.
     fn from_dialler() -> Vec<(&'static str, Value)> {
         let cluster = json!({"id": 7, "epoch": 1});
         let raft = |message: Value| json!({"Raft": [{"cluster": cluster, "from": 1, "to": 2, "term": 3, "message": message}]});
@@ -312,6 +316,7 @@ mod tests {
         ]
     }
 
+    /// Sample messages of the node that listens, each with its file name in the corpus.
     fn from_listener() -> Vec<(&'static str, Value)> {
         let answer = |answer: Value| json!({"Answer": {"id": 1, "answer": answer}});
         let status = json!({"code": 404, "reason": "NotFound", "message": "no", "details": ""});
@@ -327,7 +332,7 @@ mod tests {
                 ),
             ),
             ("refused", answer(json!({"Err": status}))),
-            ("opened", json!({"Link": {"Opened": description()}})),
+            ("opened", json!({"Link": {"Opened": node_description()}})),
             ("reports", json!({"Link": {"Reports": [report]}})),
             ("log", json!({"Log": [104, 105]})),
         ]
@@ -337,47 +342,47 @@ mod tests {
     #[test]
     #[ignore = "rewrites the initial inputs of the corpus"]
     fn write_sample_messages_to_the_corpus() {
-        let mut wire = encode_as::<Value>(json!({"protocol": 1, "from": null}));
-        wire = [
+        let mut connection_bytes = encode_as::<Value>(json!({"protocol": 1, "from": null}));
+        connection_bytes = [
             b"\xffkagero\x02".as_slice(),
-            &(wire.len() as u32).to_be_bytes(),
-            &wire,
+            &(connection_bytes.len() as u32).to_be_bytes(),
+            &connection_bytes,
         ]
         .concat();
         for (name, message) in from_dialler() {
             let body = encode_as::<FromDialler>(message);
-            wire.extend((body.len() as u32).to_be_bytes());
-            wire.extend(&body);
-            write(name, b'd', &body);
+            connection_bytes.extend((body.len() as u32).to_be_bytes());
+            connection_bytes.extend(&body);
+            write_input(name, b'd', &body);
         }
-        write("connection", b'c', &wire);
+        write_input("connection", b'c', &connection_bytes);
         for (name, message) in from_listener() {
-            write(name, b'l', &encode_as::<FromListener>(message));
+            write_input(name, b'l', &encode_as::<FromListener>(message));
         }
         let command: Command = serde_json::from_value(command()).unwrap();
-        write("entry", b'e', &command.encode());
+        write_input("entry", b'e', &command.encode());
         let mut store = Store::new();
         store.apply(&command);
         let snapshot = store.snapshot().encode();
-        write(
+        write_input(
             "snapshot",
             b's',
             &snapshot[..snapshot.len() - size_of::<u64>()],
         );
-        let header = json!({"cluster": CLUSTER, "generation": 0, "term": 3, "index": 4, "revision": store.revision(),
+        let header = json!({"cluster": CLUSTER_ID, "generation": 0, "term": 3, "index": 4, "revision": store.revision(),
                             "timeMs": 5, "node": "n1"});
         let header: Header = serde_json::from_value(header).unwrap();
         let object = archive::encode(&header, snapshot).concat();
         let with_name = |name: &str, content: &[u8]| [name.as_bytes(), b"\n", content].concat();
-        write(
+        write_input(
             "kept-snapshot",
             b'o',
             &with_name(&header.name().path(), &object),
         );
-        let claim = json!({"cluster": CLUSTER, "generation": 0, "purpose": "formation", "founder": 1, "node": "n1",
+        let claim = json!({"cluster": CLUSTER_ID, "generation": 0, "purpose": "formation", "founder": 1, "node": "n1",
                            "address": "a:1", "machine": "m", "seeds": ["a:1"], "time": "2026-01-01T00:00:00Z"});
         serde_json::from_value::<Claim>(claim.clone()).unwrap();
-        write(
+        write_input(
             "claim",
             b'o',
             &with_name(
@@ -385,12 +390,12 @@ mod tests {
                 claim.to_string().as_bytes(),
             ),
         );
-        let node_list = json!({"cluster": CLUSTER, "generation": 0, "term": 3, "index": 4, "node": "n1",
+        let node_list = json!({"cluster": CLUSTER_ID, "generation": 0, "term": 3, "index": 4, "node": "n1",
                             "nodes": {"0000000000000001": {"name": "n1", "address": "a:1"}}});
         let name = serde_json::from_value::<NodeList>(node_list.clone())
             .unwrap()
             .name();
-        write(
+        write_input(
             "node-list",
             b'o',
             &with_name(&name.path(), node_list.to_string().as_bytes()),

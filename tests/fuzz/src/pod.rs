@@ -1,5 +1,6 @@
-//! Target `pod`: a pod as JSON, rendered for a container runtime as a node does it. It can refer to a ConfigMap
-//! `settings` and a Secret `token`.
+//! Target `pod`: a pod as JSON. The target renders the pod as a node does, which means that it builds the specs of the
+//! sandbox, the volumes and the containers for the container runtime. The pod can refer to a ConfigMap `settings` and a
+//! Secret `token`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -46,22 +47,25 @@ pub fn run(data: &[u8]) {
         uid: "u".to_owned(),
         unique: false,
     };
-    sandbox(&context, &pod, 0);
-    for volume in volumes(&context).0.into_iter().flatten() {
+    let attempt = 0;
+    sandbox(&context, &pod, attempt);
+    let (rendered_volumes, _bytes) = volumes(&context);
+    for volume in rendered_volumes.into_iter().flatten() {
         if let VolumeContent::Files(files) = volume.content {
             let paths = files.iter().map(|file| file.path.as_str());
             paths.for_each(assert_inside_volume);
         }
     }
     for pod_container in init_containers(&assignment).chain(main_containers(&assignment)) {
-        if let Ok(spec) = container(&context, &pod, "sandbox", pod_container, 0).0 {
+        let (spec, _bytes) = container(&context, &pod, "sandbox", pod_container, attempt);
+        if let Ok(spec) = spec {
             let paths = spec.mounts.iter().map(|mount| mount.sub_path.as_str());
             paths.for_each(assert_inside_volume);
         }
     }
 }
 
-/// Asserts that a path, of a file or of a mount, does not lead out of its volume.
+/// Asserts that the path of a file or of a mount does not lead out of its volume.
 fn assert_inside_volume(path: &str) {
     let escapes = path.starts_with('/') || path.split('/').any(|part| part == "..");
     assert!(!escapes, "{path:?}");

@@ -10,7 +10,7 @@ use kagero::resource::bound_objects::BoundMetadata;
 use kagero::store::Store;
 use kagero_trust::{Authorities, ClusterSecret, Realm, TokenKeys};
 
-/// Checks the input as claims, or as a token and a certificate.
+/// Checks that the input does not authenticate anyone.
 pub fn run(data: &[u8]) {
     let secret = ClusterSecret::parse("0123456789abcdefghijklmnopqrstuv").unwrap();
     let keys = TokenKeys::new(&secret);
@@ -23,6 +23,7 @@ pub fn run(data: &[u8]) {
         assert_eq!(claims, data);
         if let Ok(claims) = serde_json::from_slice::<Claims>(&claims) {
             let now = Timestamp::from_second(1_800_000_000).unwrap();
+            // The store is empty, so the token's ServiceAccount cannot exist.
             let user = claims.user(&Store::new().view(), &BoundMetadata::default(), now);
             assert!(
                 user.is_err(),
@@ -35,9 +36,9 @@ pub fn run(data: &[u8]) {
         assert_eq!(keys.claims(token), None);
     }
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-    let verified = Authorities::new(&secret, Realm::Api).verify_client(data, now);
+    let verification = Authorities::new(&secret, Realm::Api).verify_client(data, now);
     assert!(
-        verified.problem.is_some(),
-        "an unsigned certificate was accepted: {verified:?}"
+        verification.problem.is_some(),
+        "an unsigned certificate was accepted: {verification:?}"
     );
 }

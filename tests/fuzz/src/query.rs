@@ -16,6 +16,7 @@ const PAGES_MAX: usize = 20;
 pub fn run(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(quantity) = Quantity::parse(&text) {
+        // `millis` is the same quantity in thousandths, so it is never smaller than `value`.
         assert!(quantity.value() <= quantity.millis(), "{text}");
     }
     let _ = Labels::parse(&text);
@@ -44,14 +45,14 @@ fn read_remaining_pages(api: &Api, uri: &str, accept: &str, mut answer: Answer) 
         else {
             return;
         };
-        // If a parameter is repeated, the first one counts.
+        // The new token comes first, because the API uses the first value if `query` also has a `continue` parameter.
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
-        let next = format!("{path}?continue={token}&{query}");
-        answer = api.request_accepting("GET", &next, "", accept, b"");
+        let next_uri = format!("{path}?continue={token}&{query}");
+        answer = api.request_accepting("GET", &next_uri, "", accept, b"");
         assert_eq!(
             answer.code,
             200,
-            "{next}: {}",
+            "{next_uri}: {}",
             String::from_utf8_lossy(&answer.body)
         );
     }

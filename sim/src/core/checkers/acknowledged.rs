@@ -68,7 +68,8 @@ impl Acknowledged {
         } in &self.0
         {
             let committed_term = history.committed_at(*index).map(|c| c.entry.term);
-            let is_applied = model.has_applied(*id) && committed_term == Some(*term) && *index <= applied_index;
+            let is_applied =
+                model.has_applied(*id) && committed_term == Some(*term) && *index <= applied_index;
             let command = Command::decode(command).map_err(|error| format!("{id:?}: {error}"))?;
             // A command that was applied before yields no events.
             let is_kept = is_applied && store_copy.apply(&command).events.is_empty();

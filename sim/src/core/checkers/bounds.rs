@@ -36,13 +36,16 @@ pub fn check(step: &Step<'_>) -> Verdict {
         format!("n{peer} compacted what is not committed: {}", log.base())
     })?;
     let entries = (log.commit() - log.base()) as usize;
-    ensure(!remained_non_leader || entries <= config.log_entries_kept, || {
-        format!("n{peer} keeps {entries} committed entries")
-    })?;
+    ensure(
+        !remained_non_leader || entries <= config.log_entries_kept,
+        || format!("n{peer} keeps {entries} committed entries"),
+    )?;
     if let CauseKind::Propose(payload_count) = step.cause.kind {
         let accepted = step.ready.proposed.iter().any(|(_, answer)| answer.is_ok());
         // A batch that exceeds the limit is accepted if there are no other uncommitted entries.
-        let uncommitted_max = config.uncommitted_bytes_max.max(payload_count * ENTRY_BYTES_MAX);
+        let uncommitted_max = config
+            .uncommitted_bytes_max
+            .max(payload_count * ENTRY_BYTES_MAX);
         let uncommitted_max = uncommitted_max + payload_count * ENTRY_OVERHEAD_BYTES;
         let uncommitted = log.uncommitted_bytes();
         ensure(!accepted || uncommitted <= uncommitted_max, || {
@@ -94,7 +97,9 @@ mod tests {
     fn a_log_beyond_its_bounds_is_refused() {
         let mut too_many_entries = follower_step();
         too_many_entries.config.log_entries_kept = 1;
-        assert!(violation_text(check(&too_many_entries.step())).contains("keeps 2 committed entries"));
+        assert!(
+            violation_text(check(&too_many_entries.step())).contains("keeps 2 committed entries")
+        );
         let mut too_many_bytes = follower_step();
         too_many_bytes.config.log_bytes_kept = 1;
         assert!(violation_text(check(&too_many_bytes.step())).contains("committed bytes"));

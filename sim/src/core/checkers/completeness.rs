@@ -41,7 +41,9 @@ mod tests {
 
     #[test]
     fn leader_without_committed_entry_is_refused() {
-        assert!(violation_text(check_new_leader(1, 1)).contains("without entry 2, committed in term 1"));
+        assert!(
+            violation_text(check_new_leader(1, 1)).contains("without entry 2, committed in term 1")
+        );
     }
 
     #[test]

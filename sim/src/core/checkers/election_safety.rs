@@ -42,7 +42,9 @@ mod tests {
     fn history_with_votes(ids: &[u64], votes: &[(u64, u64)]) -> History {
         let mut history = history_with(ids, &[]);
         for (voter, candidate) in votes {
-            history.votes.insert((PeerId(*voter), 2), PeerId(*candidate));
+            history
+                .votes
+                .insert((PeerId(*voter), 2), PeerId(*candidate));
         }
         history
     }

@@ -11,7 +11,7 @@ use kagero::raft::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::{StateBefore, Cause, CauseKind, Step};
+use super::{Cause, CauseKind, StateBefore, Step};
 use crate::core::history::{History, LogChanges};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };

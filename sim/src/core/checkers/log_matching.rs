@@ -54,9 +54,10 @@ impl LogMatching {
                 return Err(format!("n{} lacks entry {index} of its log", peer.0));
             };
             let recorded = self.first_seen.get(&(index, entry.term));
-            ensure(recorded.is_some_and(|(first_entry, _)| first_entry == entry), || {
-                format!("n{}'s entry {index}@{} is unknown", peer.0, entry.term)
-            })?;
+            ensure(
+                recorded.is_some_and(|(first_entry, _)| first_entry == entry),
+                || format!("n{}'s entry {index}@{} is unknown", peer.0, entry.term),
+            )?;
         }
         Ok(())
     }

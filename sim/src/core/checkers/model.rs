@@ -59,7 +59,10 @@ impl Model {
 
     fn execute(&mut self, transaction: &Transaction) -> (Outcome, Vec<Change>) {
         for compare in &transaction.compare {
-            let actual = self.rows.get(&compare.key).map_or(0, |row| row.mod_revision);
+            let actual = self
+                .rows
+                .get(&compare.key)
+                .map_or(0, |row| row.mod_revision);
             if actual != compare.mod_revision {
                 let key = compare.key.clone();
                 return (Outcome::Conflict { key, actual }, Vec::new());

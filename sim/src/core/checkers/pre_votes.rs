@@ -90,7 +90,8 @@ mod tests {
             checker.on_step(&pre_vote_from(2, 0).step(), &history),
             Ok(())
         );
-        let with_outdated_pre_vote = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
+        let with_outdated_pre_vote =
+            checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
         assert!(violation_text(with_outdated_pre_vote).contains("unasked"));
     }
 }

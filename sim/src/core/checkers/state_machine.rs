@@ -318,7 +318,8 @@ mod tests {
     fn skipping_an_entry_is_refused() {
         let entries = [put(2, "x"), put(3, "y")];
         let (mut checker, _, history) = after_applying(&entries);
-        let verdict = apply_on_second_peer(&mut checker, &mut empty_machine(), &entries[1], &history);
+        let verdict =
+            apply_on_second_peer(&mut checker, &mut empty_machine(), &entries[1], &history);
         assert!(violation_text(verdict).contains("n2 applies 3 after 1"));
     }
 
@@ -343,7 +344,9 @@ mod tests {
             .apply(&Command::decode(&bytes).expect("the test encoded these bytes"));
         let verdict = apply_on_second_peer(&mut checker, &mut diverged, &put(2, "x"), &history);
         assert!(violation_text(verdict).contains("entry 2 came to"));
-        assert!(violation_text(checker.compare(PEER, &diverged.store)).contains("is not the model"));
+        assert!(
+            violation_text(checker.compare(PEER, &diverged.store)).contains("is not the model")
+        );
         assert!(checker.compare(PEER, &Store::new()).is_err());
     }
 

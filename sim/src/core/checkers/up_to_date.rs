@@ -56,7 +56,8 @@ mod tests {
             last_term: 0,
             transfer: false,
         };
-        let mut test_step = TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, request);
+        let mut test_step =
+            TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, request);
         test_step.ready.messages[0].term = 9;
         test_step
     }

@@ -77,7 +77,8 @@ mod tests {
         assert!(violation_text(twice).contains("voted for n2 and n3 in term 1"));
         // A leader has voted for itself.
         let mut checker = Votes::default();
-        let vote_of_leader = checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
+        let vote_of_leader =
+            checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
         assert!(violation_text(vote_of_leader).contains("voted for n1 and n3 in term 2"));
     }
 

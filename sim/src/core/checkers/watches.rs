@@ -45,9 +45,12 @@ pub fn check(
             Ok(true)
         }
         Err(Compacted { oldest }) => {
-            let applied_changes = changes.iter().take_while(|change| change.revision <= newest);
+            let applied_changes = changes
+                .iter()
+                .take_while(|change| change.revision <= newest);
             let applied_changes: Vec<&Change> = applied_changes.collect();
-            let expected_oldest = expected_oldest(&applied_changes, machine.history_start, HISTORY_BOUNDS);
+            let expected_oldest =
+                expected_oldest(&applied_changes, machine.history_start, HISTORY_BOUNDS);
             ensure(oldest == expected_oldest && after < expected_oldest, || {
                 format!(
                     "n{}'s history says it begins at {oldest}, asked {after}; within its bounds it is {expected_oldest}",
@@ -64,12 +67,21 @@ pub fn check(
 
 /// The revision after which a history must still have every change. The history began at `history_start`. It keeps the
 /// newest whole transactions, as many as its bounds allow.
-fn expected_oldest(changes: &[&Change], history_start: Revision, bounds: HistoryBounds) -> Revision {
+fn expected_oldest(
+    changes: &[&Change],
+    history_start: Revision,
+    bounds: HistoryBounds,
+) -> Revision {
     let (mut events, mut bytes) = (0, 0);
-    let transactions = changes.chunk_by(|one, next| one.revision == next.revision).rev();
+    let transactions = changes
+        .chunk_by(|one, next| one.revision == next.revision)
+        .rev();
     for transaction in transactions.take_while(|changes| changes[0].revision > history_start) {
         events += transaction.len();
-        bytes += transaction.iter().map(|change| size_in_bytes(change)).sum::<usize>();
+        bytes += transaction
+            .iter()
+            .map(|change| size_in_bytes(change))
+            .sum::<usize>();
         if events > bounds.events_max || bytes > bounds.bytes_max {
             return transaction[0].revision;
         }

@@ -95,7 +95,11 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (header.epoch == 0 && header.revision > revision_at_claim).then_some(())
     })
     .await;
-    let counter = if seed_node_dies { CLAIMANT_DIED } else { CLAIM_INTERRUPTED };
+    let counter = if seed_node_dies {
+        CLAIMANT_DIED
+    } else {
+        CLAIM_INTERRUPTED
+    };
     world.count(counter, 1);
     Ok(())
 }

@@ -50,13 +50,14 @@ async fn three_voters(world: &World, node: &str) -> Option<Vec<String>> {
 }
 
 async fn check_voter_replacement(world: &World) -> turmoil::Result {
-    let (first_leader, old_voters) = wait_until(world, "three voters and two standbys", async || {
-        let leader = leader(world)?;
-        let standbys = nodes_in_role(&world.client(&leader), &["learner"]).await?;
-        let voters = three_voters(world, &leader).await?;
-        (standbys.len() == 2).then_some((leader, voters))
-    })
-    .await;
+    let (first_leader, old_voters) =
+        wait_until(world, "three voters and two standbys", async || {
+            let leader = leader(world)?;
+            let standbys = nodes_in_role(&world.client(&leader), &["learner"]).await?;
+            let voters = three_voters(world, &leader).await?;
+            (standbys.len() == 2).then_some((leader, voters))
+        })
+        .await;
     let followers: Vec<_> = old_voters
         .iter()
         .filter(|name| **name != first_leader)
@@ -71,9 +72,10 @@ async fn check_voter_replacement(world: &World) -> turmoil::Result {
     .await;
     let took_ms = world.elapsed().saturating_sub(lost_at).as_millis();
     if took_ms >= REPLACEMENT_TIMEOUT_MS {
-        return Err(
-            format!("the replacement took {took_ms} ms, although the cloud proved the death").into(),
-        );
+        return Err(format!(
+            "the replacement took {took_ms} ms, although the cloud proved the death"
+        )
+        .into());
     }
     world.ask_driver(DriverAction::ReturnMachine(lost_machine));
     // A recovery counts only members, so all five machines must be members again with their current processes.

@@ -6,7 +6,7 @@ use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
 
 use super::steps::{
-    DEPLOYMENTS, PODS, REPLICA_SETS, all_running, deployment, list_items, leader, wait_for_cluster,
+    DEPLOYMENTS, PODS, REPLICA_SETS, all_running, deployment, leader, list_items, wait_for_cluster,
 };
 use super::wait_until;
 use crate::clients::random_client;
@@ -73,7 +73,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     })
     .await;
     if replica_sets_after != replica_sets_before {
-        return Err(format!("the kept ReplicaSets were {replica_sets_before:?}, and are {replica_sets_after:?}").into());
+        return Err(format!(
+            "the kept ReplicaSets were {replica_sets_before:?}, and are {replica_sets_after:?}"
+        )
+        .into());
     }
     Ok(())
 }
@@ -124,7 +127,11 @@ async fn leftovers(api: &Client) -> Option<Vec<String>> {
 async fn kept_replica_sets(api: &Client) -> Option<Vec<String>> {
     let replica_sets = list_items(api, REPLICA_SETS).await.ok()?;
     let kept_sets = replica_sets.iter().filter(|set| is_kept(set));
-    Some(kept_sets.map(|set| set["metadata"]["uid"].to_string()).collect())
+    Some(
+        kept_sets
+            .map(|set| set["metadata"]["uid"].to_string())
+            .collect(),
+    )
 }
 
 /// Whether `object` is the kept Deployment or one of its dependents. A dependent's name begins with the Deployment's

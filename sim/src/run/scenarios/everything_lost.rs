@@ -13,7 +13,7 @@ use kagero::actors::leader::manifests::Manifest;
 use kagero::store::Revision;
 use serde_json::{Value, json};
 
-use super::steps::{all_running, deploy, list_items, leader, wait_for_cluster};
+use super::steps::{all_running, deploy, leader, list_items, wait_for_cluster};
 use super::wait_until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::edges::START_UNIX_SECONDS;
@@ -102,7 +102,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let revision = record["revision"]
         .as_u64()
         .ok_or("the restore record has no revision")?;
-    let writes_after_snapshot = world.acknowledged().allow_loss_between(revision, EPOCH_1_START);
+    let writes_after_snapshot = world
+        .acknowledged()
+        .allow_loss_between(revision, EPOCH_1_START);
     let age = snapshot_age(&record, &snapshots, lost_at)?;
     world.trace_line(&format!(
         "recovery point {} ms, {writes_after_snapshot} acknowledged writes; recovery time {} ms",
@@ -111,7 +113,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     ));
     check_restore_record(&record, age, damaged_snapshot.as_ref())?;
     let leader = wait_until(&world, "one leader", async || leader(&world)).await;
-    let api = world.client(&leader).with_deadline(Duration::from_secs(10));
+    let api = world.client(&leader).with_timeout(Duration::from_secs(10));
     wait_until(&world, "all pods running again", async || {
         all_running(&world, &api, POD_COUNT).await
     })
@@ -227,7 +229,8 @@ fn check_restore_record(
     damaged_snapshot: Option<&(String, Header)>,
 ) -> Result<(), String> {
     // If the newest snapshot is damaged, the restored snapshot is one interval older.
-    let age_max = if damaged_snapshot.is_some() { 2 } else { 1 } * (SNAPSHOT_INTERVAL + SNAPSHOT_AGE_SLACK);
+    let age_max =
+        if damaged_snapshot.is_some() { 2 } else { 1 } * (SNAPSHOT_INTERVAL + SNAPSHOT_AGE_SLACK);
     if age > age_max {
         return Err(format!(
             "the restored state is {age:?} old, more than {age_max:?}: {record}"

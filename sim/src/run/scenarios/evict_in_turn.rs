@@ -55,7 +55,9 @@ async fn evict_voters(world: World, is_announced: bool) -> turmoil::Result {
             .expect("a small index fits into usize");
         let lost_machine = voters[index].clone();
         if !keeps_majority_without(&world, &lost_machine) {
-            return Err(format!("eviction {turn}, of {lost_machine}, would destroy the quorum").into());
+            return Err(
+                format!("eviction {turn}, of {lost_machine}, would destroy the quorum").into(),
+            );
         }
         let pre_votes_before = world.raft_events("pre_vote");
         if is_announced {
@@ -70,9 +72,7 @@ async fn evict_voters(world: World, is_announced: bool) -> turmoil::Result {
         tokio::task::spawn_local(return_machine_later(world.clone(), lost_machine.clone()));
         tokio::time::sleep(FAILOVER_TIMEOUT).await;
         if is_announced && world.raft_events("pre_vote") != pre_votes_before {
-            return Err(
-                format!("the announced loss of {lost_machine} caused an election").into(),
-            );
+            return Err(format!("the announced loss of {lost_machine} caused an election").into());
         }
         let new_leader = leader(&world).filter(|new_leader| *new_leader != lost_machine);
         let new_leader = new_leader
@@ -100,7 +100,8 @@ async fn return_machine_later(world: World, lost_machine: String) {
 
 /// The machines of the voters. Fails if a voter is dead, because 20 s are enough to replace a dead voter.
 fn voter_machines(world: &World, leader: &str) -> Result<Vec<String>, String> {
-    let (living_machines, voter_count) = living_voters(world, leader).ok_or("the leader holds no replica")?;
+    let (living_machines, voter_count) =
+        living_voters(world, leader).ok_or("the leader holds no replica")?;
     if living_machines.len() == VOTERS && voter_count == VOTERS {
         return Ok(living_machines);
     }

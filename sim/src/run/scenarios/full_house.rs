@@ -110,7 +110,13 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         low_count + high_count + SPARE_PODS,
     ));
     let calm_phase = tokio::time::sleep(EVICTION_PHASE);
-    evict_during(&world, EVICTION_INTERVAL_MS, Some(low_count - 1), calm_phase).await;
+    evict_during(
+        &world,
+        EVICTION_INTERVAL_MS,
+        Some(low_count - 1),
+        calm_phase,
+    )
+    .await;
 
     world.start_faults();
     let storm = preempt_in_storm(&world, low_count, high_count);
@@ -158,7 +164,8 @@ async fn check_preemption_ends(world: &World, low_count: usize, high_count: usiz
         async || {
             let api = world.client(&leader(world)?);
             let all_important_run = count_pods(&api, "few", is_running).await? == high_count;
-            let are_machines_full = count_pods(&api, "many", is_running).await? == low_count - high_count;
+            let are_machines_full =
+                count_pods(&api, "many", is_running).await? == low_count - high_count;
             (all_important_run && are_machines_full).then_some(running_pod_uids(&api).await?)
         },
     )
@@ -168,7 +175,9 @@ async fn check_preemption_ends(world: &World, low_count: usize, high_count: usiz
         let api = world.client(&leader(world)?);
         let uids_after = running_pod_uids(&api).await?;
         if uids_after != uids_before {
-            world.report_violation(format!("preemption goes on: {uids_before:?}, then {uids_after:?}"));
+            world.report_violation(format!(
+                "preemption goes on: {uids_before:?}, then {uids_after:?}"
+            ));
         }
         Some(())
     })
@@ -182,7 +191,8 @@ async fn evict_during(
     ready_min: Option<usize>,
     phase: impl Future<Output = ()>,
 ) {
-    let spawn_user = || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_min));
+    let spawn_user =
+        || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_min));
     let tasks: Vec<JoinHandle<()>> = std::iter::repeat_with(spawn_user).take(3).collect();
     phase.await;
     for task in tasks {
@@ -243,7 +253,8 @@ async fn keep_checking_quota(world: World, quota: usize) {
             };
             let active_count = pods.len() - pods.iter().filter(has_ended).count();
             if active_count > quota {
-                world.report_violation(format!("{active_count} pods, and the quota allows {quota}"));
+                world
+                    .report_violation(format!("{active_count} pods, and the quota allows {quota}"));
             }
             let is_preempted = |pod: &&Value| {
                 pod["status"]["conditions"]

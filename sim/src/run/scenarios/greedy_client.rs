@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kagero::cli::client::{Client, ClientError, Lines, Patch};
+use kagero::cli::client::{Client, ClientError, Patch, WatchStream};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -59,7 +59,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         let machines: Vec<_> = world.machines().collect();
         let index = world.random_range(0..=machines.len() as u64 - 1);
         let client = world.client(machines[usize::try_from(index)?]);
-        let client = client.with_deadline(Duration::from_secs(1));
+        let client = client.with_timeout(Duration::from_secs(1));
         sent_count += 1;
         match send_ordinary_request(&client, sent_count).await {
             Ok(_) => served_count += 1,
@@ -68,7 +68,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     if served_count * 1_000 < sent_count * SERVED_PER_MILLE {
-        return Err(format!("of {sent_count} ordinary requests only {served_count} succeeded").into());
+        return Err(
+            format!("of {sent_count} ordinary requests only {served_count} succeeded").into(),
+        );
     }
     if leader(&world).as_ref() != Some(&first_leader)
         || world.cluster_views()[&first_leader].soft_state.term != term_before
@@ -162,7 +164,7 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
 }
 
 /// Opens watches that are never read.
-async fn open_unread_watches(client: &Client) -> Vec<Lines> {
+async fn open_unread_watches(client: &Client) -> Vec<WatchStream> {
     let mut watches = Vec::new();
     for _ in 0..UNREAD_WATCHES {
         let watch = client.watch(&format!("{CONFIG_MAPS}?watch=true")).await;

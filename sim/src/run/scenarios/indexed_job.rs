@@ -110,7 +110,8 @@ async fn wait_for_end(world: &World) -> Value {
         let api = world.client(&leader(world)?);
         let job = api.get(&format!("{JOBS}/work")).await.ok()?;
         let conditions = job["status"]["conditions"].as_array()?;
-        let is_final = |condition: &Value| condition["type"] == "Failed" || condition["type"] == "Complete";
+        let is_final =
+            |condition: &Value| condition["type"] == "Failed" || condition["type"] == "Complete";
         let has_ended = conditions.iter().any(is_final);
         has_ended.then(|| job["status"].clone())
     })

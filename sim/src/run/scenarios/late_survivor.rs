@@ -47,7 +47,8 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     wait_for_cluster(&world).await;
-    let (first_snapshot, _) = wait_until(&world, "a snapshot", async || newest_snapshot(&world)).await;
+    let (first_snapshot, _) =
+        wait_until(&world, "a snapshot", async || newest_snapshot(&world)).await;
     // Replace the standby's process by a new one, which the snapshot does not mention.
     world.ask_driver(DriverAction::LoseMachine(LATE_NODE.to_owned()));
     world.sleep_random(500..=3_000).await;
@@ -61,7 +62,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (has_replica && text.contains(&id)).then_some(())
     })
     .await;
-    let registered_after_snapshot = newest_snapshot(&world).map(|(name, _)| name) == Some(first_snapshot);
+    let registered_after_snapshot =
+        newest_snapshot(&world).map(|(name, _)| name) == Some(first_snapshot);
     for name in world.other_machines(LATE_NODE) {
         world.ask_driver(DriverAction::RestartProcess(name));
     }
@@ -80,13 +82,19 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         let revision = record["revision"]
             .as_u64()
             .ok_or("the restore has no revision")?;
-        world.acknowledged().allow_loss_between(revision, EPOCH_1_START);
+        world
+            .acknowledged()
+            .allow_loss_between(revision, EPOCH_1_START);
         world.ask_driver(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
     } else {
         recover_from_standby(&world).await?;
     }
     if registered_after_snapshot {
-        let counter = if loses_standby { STANDBY_LOST } else { RECOVERED_FROM_STANDBY };
+        let counter = if loses_standby {
+            STANDBY_LOST
+        } else {
+            RECOVERED_FROM_STANDBY
+        };
         world.count(counter, 1);
     }
     Ok(())

@@ -12,7 +12,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::steps::{
-    all_running, bring_machines_back, deploy, lose_machines, recover_as_operator, request_recovery, wait_for_cluster,
+    all_running, bring_machines_back, deploy, lose_machines, recover_as_operator, request_recovery,
+    wait_for_cluster,
 };
 use super::wait_until;
 use crate::world::World;
@@ -25,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let survivor = wait_for_cluster(&world).await;
-    let api = world.client(&survivor).with_deadline(REQUEST_TIMEOUT);
+    let api = world.client(&survivor).with_timeout(REQUEST_TIMEOUT);
     deploy(&world, &api, POD_COUNT).await?;
     world.sleep_random(0..=5_000).await;
     let containers_before = world.machine(&survivor).running_containers();

@@ -72,7 +72,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 /// Makes the machines in `lost_machines` vanish at once, and waits for a living leader.
 async fn lose_and_wait_for_leader(world: &World, lost_machines: &[String]) {
     let (old_voters, old_leader) = (voters(world).await, leader(world));
-    let lost_voters = lost_machines.iter().filter(|name| old_voters.contains(name)).count();
+    let lost_voters = lost_machines
+        .iter()
+        .filter(|name| old_voters.contains(name))
+        .count();
     let changes_before = joint_changes(world);
     world.count(TWO_VOTERS_LOST, u64::from(lost_voters > 1));
     world.count(
@@ -138,7 +141,8 @@ async fn wait_for_spread_voters(world: &World) {
             *voters_per_zone.entry(world.plan().zone(name)).or_default() += 1;
         }
         let zone_voters_max = voters_per_zone.values().max();
-        let is_spread = voters_per_zone.len() == ZONES && zone_voters_max <= Some(&VOTERS_IN_A_ZONE_MAX);
+        let is_spread =
+            voters_per_zone.len() == ZONES && zone_voters_max <= Some(&VOTERS_IN_A_ZONE_MAX);
         (is_spread && living.len() == VOTERS && voter_count == VOTERS).then_some(())
     })
     .await;

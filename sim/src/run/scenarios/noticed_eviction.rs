@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::services::create_service;
 use super::steps::{
-    all_running, deploy, is_ready, list_items, leader, nodes_in_role, pods, wait_for_cluster,
+    all_running, deploy, is_ready, leader, list_items, nodes_in_role, pods, wait_for_cluster,
 };
 use super::wait_until;
 use crate::measure::figures::Figure;
@@ -45,10 +45,17 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(0..=3_000).await;
 
     let pre_votes_before = world.raft_events("pre_vote");
-    let old_pod_ips: BTreeSet<_> = world.machine(&evicted_machine).addresses().into_iter().collect();
+    let old_pod_ips: BTreeSet<_> = world
+        .machine(&evicted_machine)
+        .addresses()
+        .into_iter()
+        .collect();
     let announced_at = world.elapsed();
     let deadline = announced_at + NOTICE_PERIOD;
-    world.ask_driver(DriverAction::Announce(evicted_machine.clone(), NOTICE_PERIOD));
+    world.ask_driver(DriverAction::Announce(
+        evicted_machine.clone(),
+        NOTICE_PERIOD,
+    ));
     let (new_leader, took) = wait_for_leader_transfer(&world, &evicted_machine).await?;
     world.trace_line(&format!(
         "leadership transferred to {new_leader} in {took:?}"
@@ -65,8 +72,16 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     }
 
     world.ask_driver(DriverAction::LoseMachine(evicted_machine.clone()));
-    check_after_loss(&world, &evicted_machine, &old_pod_ips, deadline + OBSERVATION_TIME).await?;
-    if leader(&world).as_ref() != Some(&new_leader) || world.raft_events("pre_vote") != pre_votes_before {
+    check_after_loss(
+        &world,
+        &evicted_machine,
+        &old_pod_ips,
+        deadline + OBSERVATION_TIME,
+    )
+    .await?;
+    if leader(&world).as_ref() != Some(&new_leader)
+        || world.raft_events("pre_vote") != pre_votes_before
+    {
         return Err(format!("an election after the leadership transfer to {new_leader}").into());
     }
     world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
@@ -105,7 +120,11 @@ async fn wait_for_leader_transfer(
 }
 
 /// Checks until the deadline that enough pods are always ready, and that all of them soon run on other machines.
-async fn check_until_deadline(world: &World, evicted_machine: &str, deadline: Duration) -> turmoil::Result {
+async fn check_until_deadline(
+    world: &World,
+    evicted_machine: &str,
+    deadline: Duration,
+) -> turmoil::Result {
     let mut replacement_time = None;
     while world.elapsed() < deadline {
         if let Some(leader) = leader(world) {
@@ -167,7 +186,9 @@ fn count_pods_elsewhere(world: &World, excluded_machine: &str) -> usize {
 
 /// Returns `Some` if the scheduler may place pods on the node `name`. Asks the API of `api_node`.
 async fn is_schedulable(world: &World, api_node: &str, name: &str) -> Option<()> {
-    let nodes = list_items(&world.client(api_node), "/api/v1/nodes").await.ok()?;
+    let nodes = list_items(&world.client(api_node), "/api/v1/nodes")
+        .await
+        .ok()?;
     let node = nodes.iter().find(|node| node["metadata"]["name"] == name)?;
     let spec = &node["spec"];
     let is_tainted = spec["taints"]

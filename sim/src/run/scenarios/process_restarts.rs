@@ -41,9 +41,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     let containers_after = world.running_containers();
     if containers_after != containers_before {
-        return Err(
-            format!("containers changed from {containers_before:?} to {containers_after:?}").into(),
-        );
+        return Err(format!(
+            "containers changed from {containers_before:?} to {containers_after:?}"
+        )
+        .into());
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::steps::{
-    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, REPLICA_SETS, all_running, deploy, is_ready, list_items,
-    pods, wait_for_cluster,
+    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, REPLICA_SETS, all_running, deploy, is_ready,
+    list_items, pods, wait_for_cluster,
 };
 use super::wait_until;
 use crate::world::{DriverAction, World};
@@ -30,7 +30,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let lost_machine = &followers[usize::try_from(index).expect("the index is small")];
     // The rollout may place more pods on the machine before it vanishes. Their number is not known yet, so allow for
     // the machine's current pods plus all pods that a rollout can create at once (`maxSurge` + `maxUnavailable`).
-    let lost_pods_max = world.machine(lost_machine).running_pods().len() + MAX_SURGE + MAX_UNAVAILABLE;
+    let lost_pods_max =
+        world.machine(lost_machine).running_pods().len() + MAX_SURGE + MAX_UNAVAILABLE;
 
     world.allow_container_stops_everywhere();
     let image_patch = json!({ "spec": { "template": { "spec": {

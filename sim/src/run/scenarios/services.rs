@@ -74,7 +74,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
     let scale_patch = json!({ "spec": { "replicas": pods } });
     let deployment_path = format!("{DEPLOYMENTS}/web");
-    api.patch(&deployment_path, Patch::Strategic, &scale_patch).await?;
+    api.patch(&deployment_path, Patch::Strategic, &scale_patch)
+        .await?;
     wait_until(world, "the surplus pods to be removed", async || {
         all_running(world, api, pods).await
     })
@@ -88,10 +89,18 @@ async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
 async fn evict_machine_of_only_pod(world: &World) -> turmoil::Result {
     let has_pod = |name: &&str| !world.machine(name).running_pods().is_empty();
     let evicted_machine = world.machines().find(has_pod).ok_or("no pod runs")?;
-    world.ask_driver(DriverAction::Announce(evicted_machine.to_owned(), NOTICE_PERIOD));
+    world.ask_driver(DriverAction::Announce(
+        evicted_machine.to_owned(),
+        NOTICE_PERIOD,
+    ));
     send_requests(world, &world.other_machines(evicted_machine), NOTICE_PERIOD).await?;
     world.ask_driver(DriverAction::LoseMachine(evicted_machine.to_owned()));
-    send_requests(world, &world.other_machines(evicted_machine), OBSERVATION_TIME).await?;
+    send_requests(
+        world,
+        &world.other_machines(evicted_machine),
+        OBSERVATION_TIME,
+    )
+    .await?;
     world.ask_driver(DriverAction::ReturnMachine(evicted_machine.to_owned()));
     Ok(())
 }

@@ -109,7 +109,11 @@ pub(super) fn plan(seed: u64) -> Plan {
 /// The same storm with termination notices, which may come two minutes ahead.
 pub(super) fn plan_with_notices(seed: u64) -> Plan {
     let time_limit = TIME_LIMIT + Duration::from_secs(120);
-    maybe_shrink_limits(storm_plan(seed, ScheduleShape::storm_with_notices, time_limit))
+    maybe_shrink_limits(storm_plan(
+        seed,
+        ScheduleShape::storm_with_notices,
+        time_limit,
+    ))
 }
 
 fn storm_plan(seed: u64, shape: fn(u8) -> ScheduleShape, time_limit: Duration) -> Plan {

@@ -78,7 +78,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request about the recovery of a lost majority to this node.
 pub async fn request_recovery(world: &World, node: &str, request: Value) -> Result<Value, String> {
-    let client = world.client(node).with_deadline(REQUEST_TIMEOUT);
+    let client = world.client(node).with_timeout(REQUEST_TIMEOUT);
     let answer = client.post("/kagero/v1/recovery", &request).await;
     answer.map_err(|error| error.to_string())
 }

@@ -1,7 +1,7 @@
 //! Ten machines: three voters, two standbys, and five workers, which have no replica but still answer API requests. A
 //! voter's machine vanishes, and a standby replaces it.
 
-use super::steps::{deploy, list_items, leader, nodes_in_role, pods, wait_for_cluster};
+use super::steps::{deploy, leader, list_items, nodes_in_role, pods, wait_for_cluster};
 use super::wait_until;
 use crate::world::{DriverAction, World};
 

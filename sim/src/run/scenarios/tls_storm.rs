@@ -8,7 +8,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero::cli::client::{Client, ClientError, Lines, Patch};
+use kagero::cli::client::{Client, ClientError, Patch, WatchStream};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -82,7 +82,8 @@ async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>
         "subjects": [{ "apiGroup": group, "kind": "User", "name": "alice" }],
     });
     api.post(BINDINGS, &binding).await?;
-    let alice_network = credentials::user_network(Rc::new(world.network(CLIENT_HOST)), "alice", &[]);
+    let alice_network =
+        credentials::user_network(Rc::new(world.network(CLIENT_HOST)), "alice", &[]);
     let client_for = |node| Client::new(alice_network.clone(), format!("{node}:{API_PORT}"));
     let clients: Vec<_> = world.machines().map(client_for).collect();
     let (path, mut watches) = (format!("{PODS}?watch=true"), Vec::new());
@@ -107,11 +108,11 @@ async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>
 }
 
 /// Reads the pending events of a watch; returns whether the watch is still open.
-async fn is_open(mut watch: Lines) -> bool {
+async fn is_open(mut watch: WatchStream) -> bool {
     loop {
         match watch.next(Duration::from_millis(1)).await {
             Ok(Some(_)) => {}
-            Err(ClientError::Deadline { .. }) => return true,
+            Err(ClientError::Timeout { .. }) => return true,
             Ok(None) | Err(_) => return false,
         }
     }
@@ -142,7 +143,13 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
     set_revoked_nodes(&worker).await?;
     for when in ["after it was revoked", "after its restart"] {
         sleep(REVOCATION_TIMEOUT).await;
-        if api.get(&node_path).await.err().and_then(|error| error.code()) != Some(404) {
+        if api
+            .get(&node_path)
+            .await
+            .err()
+            .and_then(|error| error.code())
+            != Some(404)
+        {
             return Err(format!("{worker} is still a node 5 s {when}").into());
         }
         world.ask_driver(DriverAction::RestartProcess(worker.clone()));
@@ -155,7 +162,8 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
 async fn check_for_forgeries(world: World) {
     let mut previous_view = kagero::store::Store::new().view();
     loop {
-        if let Some(leader_state) = leader(&world).and_then(|name| world.cluster_views().remove(&name))
+        if let Some(leader_state) =
+            leader(&world).and_then(|name| world.cluster_views().remove(&name))
         {
             if let Err(forgery) = forged::check(&previous_view, &leader_state.view) {
                 world.report_violation(forgery.to_string());

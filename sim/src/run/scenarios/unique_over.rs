@@ -12,7 +12,10 @@ use kagero::store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};
-use super::steps::{bring_machines_back, deploy, leader, lose_machines, nodes_in_role, recover_as_operator, wait_for_cluster};
+use super::steps::{
+    bring_machines_back, deploy, leader, lose_machines, nodes_in_role, recover_as_operator,
+    wait_for_cluster,
+};
 use super::wait_until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -109,7 +112,10 @@ async fn lose_majority(world: &World) -> turmoil::Result {
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     bring_machines_back(world, &others, is_first_only_cut_off);
     world.count(RECOVERED, 1);
-    world.count(RECOVERED_WITH_LIVE_MACHINE, u64::from(is_first_only_cut_off));
+    world.count(
+        RECOVERED_WITH_LIVE_MACHINE,
+        u64::from(is_first_only_cut_off),
+    );
     Ok(())
 }
 
@@ -136,7 +142,9 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     let revision = record["revision"]
         .as_u64()
         .ok_or("the restore has no revision")?;
-    world.acknowledged().allow_loss_between(revision, EPOCH_1_START);
+    world
+        .acknowledged()
+        .allow_loss_between(revision, EPOCH_1_START);
     world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
     world.ask_driver(DriverAction::Heal(cut_off_worker));
     world.count(RESTORED, 1);

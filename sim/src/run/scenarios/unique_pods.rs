@@ -98,7 +98,10 @@ async fn check_restart_keeps_containers(world: &World) -> turmoil::Result {
     tokio::time::sleep(OBSERVATION_TIME).await;
     let containers_after = world.machine(machine).running_containers();
     if containers_before != containers_after {
-        return Err(format!("a restart of {machine} changed {containers_before:?} to {containers_after:?}").into());
+        return Err(format!(
+            "a restart of {machine} changed {containers_before:?} to {containers_after:?}"
+        )
+        .into());
     }
     wait_for_all_pods(world, OTHER_PODS).await;
     Ok(())

@@ -22,7 +22,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     deploy(&world, &api, POD_COUNT).await?;
 
-    let old_voter = &voters[usize::try_from(world.random_range(0..=2)).expect("the index is small")];
+    let old_voter =
+        &voters[usize::try_from(world.random_range(0..=2)).expect("the index is small")];
     world.allow_container_stops(old_voter);
     world.ask_driver(DriverAction::CutOff(old_voter.clone()));
     wait_until(&world, "a standby in the voter's place", async || {
@@ -34,7 +35,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(HEAL_DELAY_MS.0..=HEAL_DELAY_MS.1).await;
     world.ask_driver(DriverAction::Heal(old_voter.clone()));
 
-    let api = world.client(old_voter).with_deadline(Duration::from_secs(2));
+    let api = world.client(old_voter).with_timeout(Duration::from_secs(2));
     wait_until(&world, "the old voter to list pods and nodes", async || {
         all_running(&world, &api, POD_COUNT).await?;
         (ready_nodes(&api).await.len() == world.plan().machine_count).then_some(())

@@ -51,7 +51,8 @@ impl Default for ClockState {
 impl ClockState {
     fn reading_at(&self, sim_time: Duration) -> Duration {
         self.reading_at_change
-            + sim_time.saturating_sub(self.rate_changed_at) * self.rate_percent / CORRECT_RATE_PERCENT
+            + sim_time.saturating_sub(self.rate_changed_at) * self.rate_percent
+                / CORRECT_RATE_PERCENT
     }
 }
 
@@ -86,7 +87,8 @@ impl SimClock {
     }
 
     fn wall_at(&self, sim_time: Duration) -> Timestamp {
-        let start_date = Timestamp::from_second(START_UNIX_SECONDS).expect("the start date is valid");
+        let start_date =
+            Timestamp::from_second(START_UNIX_SECONDS).expect("the start date is valid");
         let now = SignedDuration::try_from(self.read(sim_time)).expect("a simulated time is small");
         start_date + now + self.0.borrow().wall_offset
     }

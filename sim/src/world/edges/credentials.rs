@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use kagero::actors::membership::certificate::Worker;
+use kagero::actors::membership::certificate::CertificateRenewer;
 use kagero::env::Env;
 use kagero::env::network::{Certificate, Network};
-use kagero::env::tls::{Secured, ServerNames, User};
+use kagero::env::tls::{ServerNames, TlsClient, TlsNetwork};
 use kagero_trust::{
-    ADMINS, Allowed, Authorities, ClusterSecret, JoinRequest, JoinToken, JoinTokens, Leaf, Realm,
-    SERVER_NAME, Uses, certificate_pem, key_pem,
+    ADMINS, Authorities, CertificateUsage, ClusterSecret, JoinRequest, JoinToken, JoinTokenIssuer,
+    LeafSpec, Realm, SERVER_NAME, TokenScope, certificate_pem, key_pem,
 };
 
 /// The cluster's secret.
@@ -34,24 +34,32 @@ pub(crate) fn administrator() -> Certificate {
 }
 
 /// Wraps a network in TLS with a user's certificate.
-pub(crate) fn user_network(network: Rc<dyn Network>, name: &str, groups: &[String]) -> Rc<dyn Network> {
+pub(crate) fn user_network(
+    network: Rc<dyn Network>,
+    name: &str,
+    groups: &[String],
+) -> Rc<dyn Network> {
     let authorities = Authorities::new(&SECRET, Realm::Api);
-    let leaf = Leaf {
+    let leaf = LeafSpec {
         user: name,
         groups,
         names: &[],
         addresses: &[],
-        uses: Uses::Client,
+        uses: CertificateUsage::Client,
         valid: None,
     };
     let credential = authorities.issue(&leaf, SECRET.derive(name));
     let credential = credential.expect("scenarios use only valid user names");
     let roots: String = authorities.roots().map(certificate_pem).collect();
-    let (certificate, key) = (certificate_pem(&credential.chain[0]), key_pem(&credential.key));
+    let (certificate, key) = (
+        certificate_pem(&credential.chain[0]),
+        key_pem(&credential.key),
+    );
     let identity = Some((certificate.as_bytes(), key.as_bytes()));
-    let tls_network = User::new(network, roots.as_bytes(), identity, SERVER_NAME);
+    let tls_network = TlsClient::new(network, roots.as_bytes(), identity, SERVER_NAME);
     Rc::new(
-        tls_network.expect("newly issued certificates are valid")
+        tls_network
+            .expect("newly issued certificates are valid")
             .in_simulated_time(),
     )
 }
@@ -59,7 +67,7 @@ pub(crate) fn user_network(network: Rc<dyn Network>, name: &str, groups: &[Strin
 /// Enables TLS for the connections of a node that has the secret.
 pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
     let (network, names) = (env.network.clone(), ServerNames::default());
-    let tls_network = Secured::new(
+    let tls_network = TlsNetwork::new(
         network,
         &SECRET,
         names,
@@ -71,8 +79,12 @@ pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
 }
 
 /// Enables TLS for a node that has a join token. Retries until the cluster accepts the token.
-pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -> Worker {
-    let token = JoinTokens::new(&SECRET).sign(&Allowed {
+pub(crate) async fn secure_worker(
+    env: &mut Env,
+    node: &str,
+    seeds: &[String],
+) -> CertificateRenewer {
+    let token = JoinTokenIssuer::new(&SECRET).sign(&TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["n*".to_owned()],
         labels: BTreeMap::new(),
@@ -84,7 +96,9 @@ pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -
         labels: BTreeMap::new(),
     };
     loop {
-        match Worker::join(env, token.clone(), join_request.clone(), seeds.to_vec()).await {
+        match CertificateRenewer::join(env, token.clone(), join_request.clone(), seeds.to_vec())
+            .await
+        {
             Ok(worker) => return worker,
             Err(error) => tracing::info!(%error, "the worker starts again"),
         }

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use async_trait::async_trait;
 use kagero::env::data_plane::{
-    DataPlane, Machines, NameChanges, PodPolicies, Problems, ServiceChanges,
+    DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges,
 };
 use tokio::sync::watch;
 
@@ -53,7 +53,7 @@ impl DataPlane for FakeDataPlane {
 
     async fn update_names(&self, _: NameChanges) {}
 
-    async fn set_routes(&self, machines: Machines) {
+    async fn set_routes(&self, machines: MachineRoutes) {
         self.machine.pause_switch().wait_while_paused().await;
         self.machine.with(|contents| contents.routes = machines);
     }

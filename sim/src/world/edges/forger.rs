@@ -8,7 +8,7 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use kagero::actors::protocol::node_messages::{PodNote, PodReport};
 use kagero::actors::protocol::wire::{FromListener, ToLeader};
-use kagero::env::network::{BoxStream, Listener, Network, Remote, Speaker};
+use kagero::env::network::{BoxStream, Listener, Network, PeerRole, Remote};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -35,14 +35,17 @@ impl Network for Forger {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let listener = self.network.listen(address).await?;
         let victim_pods = self.victim_pods.clone();
-        Ok(Box::new(ForgingListener { listener, victim_pods }))
+        Ok(Box::new(ForgingListener {
+            listener,
+            victim_pods,
+        }))
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         self.network.connect(address).await
     }
 
-    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
+    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, PeerRole)> {
         self.network.connect_to_any(address).await
     }
 
@@ -58,12 +61,12 @@ impl Network for Forger {
         self.network.listen_for_clients(address).await
     }
 
-    async fn connect_client(&self, address: &str) -> io::Result<BoxStream> {
-        self.network.connect_client(address).await
+    async fn connect_without_tls(&self, address: &str) -> io::Result<BoxStream> {
+        self.network.connect_without_tls(address).await
     }
 
-    fn greet_clients(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        self.network.greet_clients(listener)
+    fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        self.network.with_client_handshake(listener)
     }
 }
 

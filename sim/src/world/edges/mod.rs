@@ -11,7 +11,7 @@ mod pause_switch;
 mod prober;
 mod runtime;
 
-pub use clock::{START_UNIX_SECONDS, SimClock, CORRECT_RATE_PERCENT};
+pub use clock::{CORRECT_RATE_PERCENT, START_UNIX_SECONDS, SimClock};
 pub use cloud::{POOL, SimCloud};
 pub use data_plane::FakeDataPlane;
 pub(crate) use forger::{FORGED_REASON, Forger};

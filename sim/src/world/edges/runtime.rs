@@ -85,7 +85,7 @@ impl FakeRuntime {
 fn as_gateway(address: Ipv4Addr) -> Gateway {
     Gateway {
         address: address.into(),
-        second: None,
+        second_address: None,
         mtu: 1_464,
     }
 }
@@ -180,8 +180,7 @@ impl ContainerRuntime for FakeRuntime {
         self.machine.with(|contents| {
             let records = contents.containers.values();
             let records = records.filter(|record| record.sandbox_id == id);
-            let container_ids: Vec<String> =
-                records.map(|record| record.id.clone()).collect();
+            let container_ids: Vec<String> = records.map(|record| record.id.clone()).collect();
             for container_id in container_ids {
                 contents.record_stop(&container_id);
                 contents.exit_container(&container_id, SIGKILL_EXIT_CODE, self.clock.wall());
@@ -339,7 +338,8 @@ mod tests {
             let machine = Machine::default();
             let runtime = Rc::new(FakeRuntime::new(machine.clone(), Entropy::from_seed(1)));
             let sandbox_count = || machine.with(|contents| contents.sandboxes.len());
-            let start_task = spawn_local(async move { runtime.start_sandbox(&sandbox_spec()).await });
+            let start_task =
+                spawn_local(async move { runtime.start_sandbox(&sandbox_spec()).await });
             sleep(Duration::from_millis(SANDBOX_MS / 2)).await;
             machine.pause_switch().pause();
             sleep(Duration::from_millis(10 * SANDBOX_MS)).await;

@@ -109,7 +109,8 @@ impl Generator {
     fn draw_duration(&mut self) -> u64 {
         // Cubing the fraction makes short faults frequent, including faults that end before any node notices.
         let fraction: f64 = self.rng.random();
-        DURATION_MS.0 + (fraction.powi(3) * (self.shape.duration_max_ms - DURATION_MS.0) as f64) as u64
+        DURATION_MS.0
+            + (fraction.powi(3) * (self.shape.duration_max_ms - DURATION_MS.0) as f64) as u64
     }
 
     /// Adds a group of faults that follow one [`Pattern`]. The ranges give each pattern's probability in percent.
@@ -254,7 +255,13 @@ impl Generator {
         durations.shuffle(&mut self.rng);
         let mut start_ms = at_ms;
         for (target, duration_ms) in targets.into_iter().zip(durations) {
-            self.add(start_ms, Fault::CutOff, target, duration_ms, Pattern::Swizzle);
+            self.add(
+                start_ms,
+                Fault::CutOff,
+                target,
+                duration_ms,
+                Pattern::Swizzle,
+            );
             start_ms += self.random_between(50, 1_500);
         }
     }
@@ -295,9 +302,13 @@ mod tests {
         let all_faults: Vec<PlannedFault> = (0..40)
             .flat_map(|seed| draw(seed, &shape).faults().to_vec())
             .collect();
-        let faults: BTreeSet<&str> = all_faults.iter().map(|planned| planned.fault.name()).collect();
+        let faults: BTreeSet<&str> = all_faults
+            .iter()
+            .map(|planned| planned.fault.name())
+            .collect();
         assert_eq!(faults, BTreeSet::from(FAULT_NAMES));
-        let patterns: BTreeSet<Pattern> = all_faults.iter().map(|planned| planned.pattern).collect();
+        let patterns: BTreeSet<Pattern> =
+            all_faults.iter().map(|planned| planned.pattern).collect();
         assert_eq!(patterns, BTreeSet::from(Pattern::ALL));
     }
 
@@ -306,7 +317,8 @@ mod tests {
         for seed in 0..40 {
             let with_notices = draw(seed, &ScheduleShape::storm_with_notices(6));
             let other_faults = with_notices.faults().iter().copied();
-            let other_faults = other_faults.filter(|planned| !matches!(planned.fault, Fault::Notice(_)));
+            let other_faults =
+                other_faults.filter(|planned| !matches!(planned.fault, Fault::Notice(_)));
             let without_notices = draw(seed, &ScheduleShape::storm(6));
             assert_eq!(Schedule::new(other_faults.collect()), without_notices);
             assert!(with_notices.len() > without_notices.len());

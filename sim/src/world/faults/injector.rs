@@ -144,7 +144,12 @@ impl Injector {
     }
 
     /// The machines that a fault hits now; `None` if that is not safe yet.
-    fn choose_victims(&self, planned: &PlannedFault, now: Duration, world: &World) -> Option<Victims> {
+    fn choose_victims(
+        &self,
+        planned: &PlannedFault,
+        now: Duration,
+        world: &World,
+    ) -> Option<Victims> {
         let mut machines = resolve_target(planned.target, world);
         match planned.fault {
             Fault::Split => self.choose_split_side(machines, world),
@@ -293,7 +298,8 @@ impl Injector {
         let time_to_termination = notice_period(planned, world.plan().seed);
         for machine in &victims.machines {
             let fault_end = self.fault_ended_at.get(machine);
-            let follows_recent_fault = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
+            let follows_recent_fault =
+                fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
             if time_to_termination.is_some()
                 || fault.can_disable_voter()
                     && (millis(duration_ms) > UNREACHABLE_MAX || follows_recent_fault)

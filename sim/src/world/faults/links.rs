@@ -37,7 +37,8 @@ impl Links {
             let is_cut_off = self.cut_off.contains(from) || self.cut_off.contains(to);
             let splits_them = |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
             let is_their_link = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
-            is_cut_off || self.mute.contains(from)
+            is_cut_off
+                || self.mute.contains(from)
                 || self.deaf.contains(to)
                 || self.splits.iter().any(splits_them)
                 || self.cut_pairs.iter().any(is_their_link)

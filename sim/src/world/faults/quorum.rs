@@ -109,7 +109,10 @@ mod tests {
         let three_voters = configuration(&[1, 2, 3], &[]);
         assert!(has_majority(&[(1, &three_voters)], &[1, 2, 9]));
         assert!(!has_majority(&[(1, &three_voters)], &[1, 8, 9]));
-        assert!(!has_majority(&[], &[1, 2, 3]), "without a replica, no majority is known");
+        assert!(
+            !has_majority(&[], &[1, 2, 3]),
+            "without a replica, no majority is known"
+        );
     }
 
     #[test]

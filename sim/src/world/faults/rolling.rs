@@ -129,7 +129,8 @@ impl RollingUpgrade {
                 Some(Turn::Restart(planned, machine))
             }
             candidate if now >= due_at.max(self.unblocked_at) + SKIP_TIMEOUT => {
-                self.remaining_machines.remove(candidate.map_or(0, |(index, _)| index));
+                self.remaining_machines
+                    .remove(candidate.map_or(0, |(index, _)| index));
                 self.due_turns.pop_front();
                 self.unblocked_at = now;
                 Some(Turn::Skipped(planned))
@@ -147,7 +148,10 @@ impl RollingUpgrade {
         if !self.was_previous_ready && now < last_restart.restarted_at + READY_TIMEOUT {
             return false;
         }
-        world.count("rolling: went on without one", u64::from(!self.was_previous_ready));
+        world.count(
+            "rolling: went on without one",
+            u64::from(!self.was_previous_ready),
+        );
         self.last_restart = None;
         self.unblocked_at = now;
         true
@@ -211,7 +215,10 @@ mod tests {
     fn each_scheduled_machine_restarts_once_per_upgrade() {
         let schedule = "0 restart machine:3 0 rolling; 1 restart machine:1 0 rolling; 2 lose machine:9 9 single; \
              3 restart machine:2 0 rolling; 4 restart machine:3 0 rolling";
-        assert_eq!(begin_upgrade_with(schedule, 1).remaining_machines, ["n3", "n1", "n2"]);
+        assert_eq!(
+            begin_upgrade_with(schedule, 1).remaining_machines,
+            ["n3", "n1", "n2"]
+        );
         assert_eq!(begin_upgrade_with(schedule, 2).due_turns.len(), 2);
         let other_pattern: Schedule = "0 restart machine:1 0 join-storm".parse().unwrap();
         assert!(!RollingUpgrade::default().try_enqueue(Duration::ZERO, &other_pattern.faults()[0]));

@@ -35,8 +35,10 @@ impl fmt::Display for Target {
             Self::Worker(number) => write!(f, "worker:{number}"),
             Self::Machine(number) => write!(f, "machine:{number}"),
             Self::Machines(machines) => {
-                let numbers: Vec<String> =
-                    machines.numbers().map(|number| number.to_string()).collect();
+                let numbers: Vec<String> = machines
+                    .numbers()
+                    .map(|number| number.to_string())
+                    .collect();
                 write!(f, "machines:{}", numbers.join("+"))
             }
         }
@@ -108,12 +110,13 @@ fn parse_target(text: &str) -> Option<Target> {
 }
 
 fn parse_machine_set(text: &str) -> Option<MachineSet> {
-    text.split('+').try_fold(MachineSet::default(), |machines, number| {
-        let number: u8 = number.parse().ok()?;
-        (1..=MachineSet::NUMBER_MAX)
-            .contains(&number)
-            .then(|| machines.with(number))
-    })
+    text.split('+')
+        .try_fold(MachineSet::default(), |machines, number| {
+            let number: u8 = number.parse().ok()?;
+            (1..=MachineSet::NUMBER_MAX)
+                .contains(&number)
+                .then(|| machines.with(number))
+        })
 }
 
 fn parse_planned_fault(text: &str) -> Option<PlannedFault> {
@@ -157,7 +160,10 @@ mod tests {
     #[test]
     fn a_printed_schedule_can_be_parsed_and_invalid_text_is_rejected() {
         for seed in 0..50 {
-            for shape in [ScheduleShape::storm(7), ScheduleShape::storm_with_notices(7)] {
+            for shape in [
+                ScheduleShape::storm(7),
+                ScheduleShape::storm_with_notices(7),
+            ] {
                 let schedule = draw(seed, &shape);
                 assert_eq!(schedule.to_string().parse(), Ok(schedule));
             }

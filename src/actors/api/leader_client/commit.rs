@@ -5,11 +5,11 @@
 //! deadline. Two rules keep a transaction from being executed twice:
 //!
 //! - A leader proposes a transaction only in the term named in the request. If a leader does not respond, the request
-//!   is only retried with the leader of a later term. Once that leader has applied an entry of its own term, every
+//!   is only retried with the leader of a later term. Once the later leader has applied an entry of its own term, every
 //!   earlier proposal has either been committed or will never be committed.
-//! - A leader that receives a retry first looks up the ids among the applied outcomes (they are replicated), and
-//!   returns the outcomes that it finds. It proposes only the transactions that were not executed. It proposes nothing
-//!   if the outcomes may already have been discarded.
+//! - A leader that receives a retry first looks up the ids among the outcomes of applied transactions, which are
+//!   replicated. It returns the outcomes that it finds, and proposes only the transactions that were not executed. It
+//!   proposes nothing if the outcomes may already have been discarded.
 //!
 //! A request that a client repeats gets new ids, so it counts as a separate write.
 
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use tokio::time::{Instant, timeout_at};
 
 use super::write::Committer;
-use super::{Attempt, Leader, LeaderClient, deadline_in, unexpected};
+use super::{Attempt, LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
 use crate::actors::protocol::commit::{Commit, ProposeError};
 use crate::actors::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
 use crate::actors::protocol::wire::{Answer, Call};
@@ -36,7 +36,7 @@ const FIRST_PLANNED_SEQUENCE: u64 = 1 << 63;
 /// larger (an object has 1.5 MiB at most).
 const CALL_BYTES_MAX: usize = 2 << 20;
 /// How long to wait for a new leader after the old leader did not respond. This is long enough for several elections.
-/// The wait must end, because no election happens if only this node's connection to the leader was lost.
+/// The wait needs a limit, because no election happens if only this node's connection to the leader was lost.
 const NEXT_LEADER_TIMEOUT_MS: u64 = 4_000;
 
 /// The outcome of each transaction, in order.
@@ -86,9 +86,11 @@ impl LeaderClient {
         (committer, planned_at): (Committer, Revision),
         deadline: Instant,
     ) -> Result<Outcomes, Status> {
-        let with_ids = transactions.into_iter().map(|t| (self.ids.next_id(), t));
+        let with_ids = transactions
+            .into_iter()
+            .map(|t| (self.proposal_ids.next_id(), t));
         let mut commit = Commit {
-            term: 0,
+            term: 0, // Set for each call, when the leader is known.
             time_ms: self.clock.wall().as_millisecond(),
             asked_before: None,
             transactions: with_ids.collect(),
@@ -99,7 +101,8 @@ impl LeaderClient {
                 transactions,
                 ..commit.clone()
             };
-            // The leader splits its own writes too, because its cache decodes all objects of a call in one step.
+            // Even the leader's own writes are split into calls. The leader's cache decodes all objects of a call
+            // without yielding, so a large call would block the thread.
             outcomes.extend(match committer {
                 Committer::ThisNode(term) => {
                     self.propose(Commit { term, ..commit }, deadline).await
@@ -113,7 +116,7 @@ impl LeaderClient {
         Ok(outcomes)
     }
 
-    /// Sends the transactions to one leader after another, until a leader returns their outcomes.
+    /// Sends the transactions to the leader. Retries with each new leader until one returns their outcomes.
     async fn commit_with_retries(
         &mut self,
         mut commit: Commit,
@@ -133,13 +136,15 @@ impl LeaderClient {
             commit.term = term;
             commit.asked_before = unanswered_term.map(|_| planned_at);
             let attempt = match leader {
-                Leader::Here => Attempt::Done(Ok(self.propose(commit.clone(), deadline).await)),
-                Leader::At(contact) if contact.takes_commits => {
+                LeaderLocation::Here => {
+                    Attempt::Done(Ok(self.propose(commit.clone(), deadline).await))
+                }
+                LeaderLocation::At(contact) if contact.takes_commits => {
                     self.forward_commit(contact.address, &commit, deadline)
                         .await
                 }
-                Leader::At(_) if unanswered_term.is_some() => return Err(outcome_unknown()),
-                Leader::At(contact) => {
+                LeaderLocation::At(_) if unanswered_term.is_some() => return Err(outcome_unknown()),
+                LeaderLocation::At(contact) => {
                     return Err(Status::unavailable(format!(
                         "the leader {} runs an older version that accepts no writes from this node; upgrade it",
                         contact.name
@@ -147,13 +152,13 @@ impl LeaderClient {
                 }
             };
             match attempt {
-                Attempt::Done(Ok(outcomes)) => match verdict(&outcomes) {
-                    Verdict::Decided => return Ok(outcomes),
-                    Verdict::NoneExecuted if Instant::now() >= deadline => {
+                Attempt::Done(Ok(outcomes)) => match call_result(&outcomes) {
+                    CallResult::Decided => return Ok(outcomes),
+                    CallResult::NoneExecuted if Instant::now() >= deadline => {
                         return Err(give_up_error());
                     }
-                    Verdict::NoneExecuted => self.wait_before_retry(deadline).await,
-                    Verdict::Unknown => unanswered_term = Some(term),
+                    CallResult::NoneExecuted => self.wait_before_retry(deadline).await,
+                    CallResult::Unknown => unanswered_term = Some(term),
                 },
                 Attempt::Done(Err(status)) if is_outcome_unknown(&status) => {
                     tracing::debug!(
@@ -189,17 +194,19 @@ impl LeaderClient {
         commit: &Commit,
         deadline: Instant,
     ) -> Attempt<Outcomes> {
-        let mut known = self.known.clone();
-        let leader_changed = known.wait_for(|known| {
-            let soft_state = known.as_ref().map(|known| &known.soft_state);
-            soft_state.is_some_and(|now| now.term > commit.term && now.leader.is_some())
+        let mut cluster_view = self.cluster_view.clone();
+        let leader_changed = cluster_view.wait_for(|cluster_view| {
+            let soft_state = cluster_view
+                .as_ref()
+                .map(|cluster_view| &cluster_view.soft_state);
+            soft_state.is_some_and(|state| state.term > commit.term && state.leader.is_some())
         });
         let call = Call::Commit(Box::new(commit.clone()));
         tokio::select! {
             biased;
             answer = self.forward(address, call, deadline) => answer.map(|answer| match answer {
                 Answer::Committed(outcomes) if outcomes.len() == commit.transactions.len() => Ok(outcomes),
-                other => Err(unexpected(&other)),
+                other => Err(unexpected_answer(&other)),
             }),
             Ok(_) = leader_changed => Attempt::Done(Err(outcome_unknown())),
         }
@@ -207,7 +214,7 @@ impl LeaderClient {
 }
 
 /// What a leader's answer means for a whole call.
-enum Verdict {
+enum CallResult {
     /// Each transaction has an outcome, or was rejected permanently.
     Decided,
     /// No transaction was executed, because the node that was asked is not the leader.
@@ -216,7 +223,7 @@ enum Verdict {
     Unknown,
 }
 
-fn verdict(outcomes: &Outcomes) -> Verdict {
+fn call_result(outcomes: &Outcomes) -> CallResult {
     let is_not_leader = |outcome: &Result<Outcome, ProposeError>| {
         matches!(
             outcome,
@@ -228,11 +235,11 @@ fn verdict(outcomes: &Outcomes) -> Verdict {
     let is_unknown =
         |outcome: &Result<Outcome, ProposeError>| *outcome == Err(ProposeError::Unknown);
     if outcomes.iter().all(is_not_leader) {
-        Verdict::NoneExecuted
+        CallResult::NoneExecuted
     } else if outcomes.iter().any(|o| is_not_leader(o) || is_unknown(o)) {
-        Verdict::Unknown
+        CallResult::Unknown
     } else {
-        Verdict::Decided
+        CallResult::Decided
     }
 }
 
@@ -242,7 +249,7 @@ fn split_into_calls(
 ) -> Vec<Vec<(ProposalId, Transaction)>> {
     let (mut calls, mut bytes) = (vec![Vec::new()], 0);
     for (id, transaction) in transactions {
-        let size = size(&transaction);
+        let size = transaction_bytes(&transaction);
         if bytes > 0 && bytes + size > CALL_BYTES_MAX {
             calls.push(Vec::new());
             bytes = 0;
@@ -257,7 +264,7 @@ fn split_into_calls(
 }
 
 /// Approximate encoded size of a transaction, in bytes.
-fn size(transaction: &Transaction) -> usize {
+fn transaction_bytes(transaction: &Transaction) -> usize {
     let compare_bytes = transaction.compare.iter().map(|c| c.key.len());
     let operation_bytes = transaction
         .operations
@@ -287,6 +294,7 @@ mod tests {
     #[test]
     fn transactions_are_split_into_calls_that_fit_into_a_frame() {
         let ids = ProposalIds::new(PeerId(7));
+        // Returns the number of transactions in each call.
         let split = |sizes: &[usize]| {
             let transactions = sizes.iter().map(|bytes| (ids.next_id(), put(*bytes)));
             let calls = split_into_calls(transactions.collect());
@@ -295,8 +303,8 @@ mod tests {
         assert_eq!(split(&[10, 10, 10]), [3]);
         assert_eq!(split(&[1 << 20, 1 << 20, 10]), [1, 2]);
         assert_eq!(split(&[3 << 20, 3 << 20]), [1, 1]);
-        let (one, other) = (ids.next_id(), ids.clone().next_id());
-        assert!(one < other, "clones should return different ids");
+        let (first_id, second_id) = (ids.next_id(), ids.clone().next_id());
+        assert!(first_id < second_id, "clones should return different ids");
     }
 
     #[test]
@@ -309,20 +317,20 @@ mod tests {
         let overloaded = || Err(ProposeError::Rejected(Rejected::Overloaded));
         let unknown = || Err(ProposeError::Unknown);
         assert!(matches!(
-            verdict(&vec![committed(), overloaded()]),
-            Verdict::Decided
+            call_result(&vec![committed(), overloaded()]),
+            CallResult::Decided
         ));
         assert!(matches!(
-            verdict(&vec![not_leader(), not_leader()]),
-            Verdict::NoneExecuted
+            call_result(&vec![not_leader(), not_leader()]),
+            CallResult::NoneExecuted
         ));
         assert!(matches!(
-            verdict(&vec![not_leader(), committed()]),
-            Verdict::Unknown
+            call_result(&vec![not_leader(), committed()]),
+            CallResult::Unknown
         ));
         assert!(matches!(
-            verdict(&vec![committed(), unknown()]),
-            Verdict::Unknown
+            call_result(&vec![committed(), unknown()]),
+            CallResult::Unknown
         ));
     }
 }

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::LeaderClient;
-use crate::actors::protocol::messages::{Consistency, Consult};
+use crate::actors::protocol::messages::{Consistency, GetWebhookCalls};
 use crate::resource::outside::Question;
 use crate::resource::plan::{questions, work_bytes};
-use crate::resource::{Stamp, Status};
+use crate::resource::{PlanInputs, Status};
 use crate::store::View;
 
 impl LeaderClient {
     /// Returns the webhook calls (questions) that the write still needs, and the state on which the write was planned.
     pub(in crate::actors) async fn consult(
         self,
-        Consult(request, consistency): Consult,
+        GetWebhookCalls(request, consistency): GetWebhookCalls,
     ) -> Result<(Vec<Question>, View), Status> {
         let view = match consistency {
             Consistency::Linearizable => self.clone().read_linearizable().await?,
@@ -21,15 +21,16 @@ impl LeaderClient {
         };
         let (now, mut entropy) = (self.clock.wall(), self.entropy.fork());
         let pod_security = self.pod_security;
+        // The number of bytes that planning reads decides whether the job runs on another thread.
         let bytes = work_bytes(&view, &request);
-        let (state, request) = (view.clone(), Arc::clone(&request));
+        let (job_view, request) = (view.clone(), Arc::clone(&request));
         let job = move || {
-            let mut stamp = Stamp {
+            let mut inputs = PlanInputs {
                 now,
                 entropy: &mut entropy,
                 pod_security,
             };
-            questions(&state, &request, &mut stamp)
+            questions(&job_view, &request, &mut inputs)
         };
         let questions = self.workers.run(bytes, job).await??;
         Ok((questions, view))

@@ -1,9 +1,9 @@
 //! Writes: the node that received a request plans it, and the leader commits the result.
 //!
-//! The planning node turns a request into transactions, using its own copy of the state, and sends only the
-//! transactions to the leader. This step is called planning. The leader checks the preconditions of the transactions
-//! and applies them. So if a request crashes or stalls the planner, only the planning node is harmed. If the leader did
-//! the planning, a repeated request would crash each new leader in turn.
+//! To *plan* a request is to turn it into transactions. The planning node uses its own copy of the state, and sends
+//! only the transactions to the leader. The leader checks the preconditions of the transactions and applies them. So if
+//! a request crashes or stalls the planner, only the planning node is harmed. If the leader did the planning, a
+//! repeated request would crash each new leader in turn.
 //!
 //! A stale copy of the state is harmless too: the preconditions fail, and the write is planned again on a newer state.
 
@@ -17,14 +17,15 @@ use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::workers::{LONG_BYTES_MIN, contain};
+use crate::env::workers::{LONG_BYTES_MIN, catch_panic};
 use crate::raft::{Rejected, Term};
-use crate::resource::plan::{COLLECTION_WORK_BYTES, charged_namespace, plan_again, work_bytes};
-use crate::resource::{Plan, PlannedReply, Reply, Request, Stamp, Status, Verb};
+use crate::resource::plan::{EXPENSIVE_WORK_BYTES, charged_namespace, plan_again, work_bytes};
+use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use crate::store::{Outcome, Revision, View};
 
-/// The maximum number of consecutive planning rounds in which none of the requests is written. The cluster still makes
-/// progress in such a round, because each conflict means that a competing write succeeded.
+/// The maximum number of consecutive planning rounds in which none of the requests is written. Such a round ends in
+/// conflicts. The cluster as a whole still makes progress, because each conflict means that a competing write
+/// succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
 
 /// Which node may commit a write.
@@ -36,7 +37,7 @@ pub(super) enum Committer {
     ThisNode(Term),
 }
 
-/// The replies so far, in the order of the requests.
+/// The replies, in the order of the requests. `None` stands for a request that has no reply yet.
 type Replies = [Option<Result<Reply, Status>>];
 
 /// The result of planning several requests on the same state. Each `usize` is the index of a request.
@@ -46,9 +47,9 @@ struct PlannedRequests {
     writes: Vec<(usize, Plan)>,
     /// Requests that can be answered from the state, without a write.
     answers: Vec<(usize, Result<PlannedReply, Status>)>,
-    /// The namespaces whose quota usage the planned writes change. Any further write that changes the same usage is
-    /// planned in the next round.
-    charged: BTreeSet<String>,
+    /// The namespaces in which a planned write changes the usage of a ResourceQuota. A second such write in the same
+    /// namespace is planned in the next round.
+    charged_namespaces: BTreeSet<String>,
 }
 
 /// What must happen before the requests that conflicted with other writes are planned again.
@@ -85,8 +86,17 @@ impl LeaderClient {
         mut self,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
-        let leading = |known: &ClusterView| known.soft_state.leads.then_some(known.soft_state.term);
-        let term = self.known.borrow().as_ref().and_then(leading);
+        let term_if_leading = |cluster_view: &ClusterView| {
+            cluster_view
+                .soft_state
+                .leads
+                .then_some(cluster_view.soft_state.term)
+        };
+        let term = self
+            .cluster_view
+            .borrow()
+            .as_ref()
+            .and_then(term_if_leading);
         match term {
             Some(term) => self.write(requests.into(), Committer::ThisNode(term)).await,
             None => vec![Err(not_leader()); requests.len()],
@@ -100,7 +110,7 @@ impl LeaderClient {
     ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
-        let written = self.write_until(&requests, committer, deadline, &mut replies);
+        let written = self.write_in_rounds(&requests, committer, deadline, &mut replies);
         let fallback_error = match written.await {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
@@ -110,8 +120,9 @@ impl LeaderClient {
         replies.collect()
     }
 
-    /// Plans and commits until each request has a reply. An error applies to the requests that have no reply yet.
-    async fn write_until(
+    /// Plans and commits until each request has a reply, or until the deadline or [`PLAN_ROUNDS_MAX`] is reached. An
+    /// error applies to the requests that have no reply yet.
+    async fn write_in_rounds(
         &mut self,
         requests: &Arc<[Request]>,
         committer: Committer,
@@ -119,8 +130,8 @@ impl LeaderClient {
         replies: &mut Replies,
     ) -> Result<(), Status> {
         let (mut min_revision, mut start) = (0, None);
-        // A precondition can only protect an object that the selector found. On a stale copy of the state, the selector
-        // could miss objects whose creation was already acknowledged. So the newest state is read first.
+        // Deleting a collection needs the newest state. On a stale copy, the selector could miss objects whose creation
+        // was already acknowledged, and no precondition would detect that.
         let is_collection_delete = |r: &Request| matches!(r.verb, Verb::DeleteCollection { .. });
         if committer == Committer::AnyLeader && requests.iter().any(is_collection_delete) {
             min_revision = self.newest_view(committer, deadline).await?.revision();
@@ -189,20 +200,28 @@ impl LeaderClient {
         min_revision: Revision,
         deadline: Instant,
     ) -> Result<View, Status> {
-        let can_commit = |known: &ClusterView| match committer {
+        let can_commit = |cluster_view: &ClusterView| match committer {
             Committer::AnyLeader => true,
-            Committer::ThisNode(term) => known.soft_state.leads && known.soft_state.term == term,
+            Committer::ThisNode(term) => {
+                cluster_view.soft_state.leads && cluster_view.soft_state.term == term
+            }
         };
-        let can_stop_waiting = |known: &Option<ClusterView>| match known {
-            Some(known) => !can_commit(known) || known.view.revision() >= min_revision,
+        let can_stop_waiting = |cluster_view: &Option<ClusterView>| match cluster_view {
+            Some(cluster_view) => {
+                !can_commit(cluster_view) || cluster_view.view.revision() >= min_revision
+            }
             None => committer != Committer::AnyLeader,
         };
-        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(can_stop_waiting)).await
+        let Ok(Ok(cluster_view)) =
+            timeout_at(deadline, self.cluster_view.wait_for(can_stop_waiting)).await
         else {
             return Err(no_leader());
         };
-        let view = known.as_ref().filter(|known| can_commit(known));
-        view.map(|known| known.view.clone()).ok_or_else(not_leader)
+        let view = cluster_view
+            .as_ref()
+            .filter(|cluster_view| can_commit(cluster_view));
+        view.map(|cluster_view| cluster_view.view.clone())
+            .ok_or_else(not_leader)
     }
 
     /// A view that contains every write that was acknowledged before the call.
@@ -223,6 +242,8 @@ impl LeaderClient {
 
     /// Plans the requests that have no reply yet. Large client requests are queued for the worker threads. Requests of
     /// the leader's own actors skip that queue, because the cluster cannot work without these requests.
+    ///
+    /// `start_revision` is the revision of the first planning round. Deleting a collection skips newer objects.
     async fn plan(
         &self,
         (committer, deadline): (Committer, Instant),
@@ -233,56 +254,59 @@ impl LeaderClient {
     ) -> Result<PlannedRequests, Status> {
         let unanswered = (0..requests.len()).filter(|index| replies[*index].is_none());
         let mut planned = PlannedRequests::default();
-        let mut charged = BTreeSet::new();
+        let mut charged_namespaces = BTreeSet::new();
         for (group, bytes) in
             split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index]))))
         {
             let (view, requests) = (view.clone(), requests.clone());
             let (now, mut entropy) = (self.clock.wall(), self.entropy.fork());
             let pod_security = self.pod_security;
-            let already_charged = take(&mut charged);
+            let already_charged = take(&mut charged_namespaces);
             let job = move || {
                 let mut planned = PlannedRequests {
-                    charged: already_charged,
+                    charged_namespaces: already_charged,
                     ..PlannedRequests::default()
                 };
                 for index in group {
                     let namespace = charged_namespace(&view, &requests[index]);
-                    if namespace.is_some_and(|name| planned.charged.contains(name)) {
+                    if namespace.is_some_and(|name| planned.charged_namespaces.contains(name)) {
                         continue;
                     }
-                    let mut stamp = Stamp {
+                    let mut inputs = PlanInputs {
                         now,
                         entropy: &mut entropy,
                         pod_security,
                     };
-                    let plan =
-                        contain(|| plan_again(&view, &requests[index], &mut stamp, start_revision));
+                    let plan = catch_panic(|| {
+                        plan_again(&view, &requests[index], &mut inputs, start_revision)
+                    });
                     let plan = plan.unwrap_or_else(|error| Err(error.into()));
                     if plan
                         .as_ref()
                         .is_ok_and(|plan| !plan.transactions.is_empty())
                     {
-                        planned.charged.extend(namespace.map(str::to_owned));
+                        planned
+                            .charged_namespaces
+                            .extend(namespace.map(str::to_owned));
                     }
                     planned.add(index, plan);
                 }
                 planned
             };
-            let group = match committer {
+            let planned_group = match committer {
                 Committer::AnyLeader => {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
                     planned.await.map_err(|_| busy_error())??
                 }
-                // Deleting a collection may mean reading a whole namespace.
-                Committer::ThisNode(_) if bytes >= COLLECTION_WORK_BYTES => {
+                // An exception: deleting a collection may read a whole namespace, so it runs on a worker thread.
+                Committer::ThisNode(_) if bytes >= EXPENSIVE_WORK_BYTES => {
                     self.workers.run(bytes, job).await?
                 }
                 Committer::ThisNode(_) => job(),
             };
-            charged = group.charged;
-            planned.writes.extend(group.writes);
-            planned.answers.extend(group.answers);
+            charged_namespaces = planned_group.charged_namespaces;
+            planned.writes.extend(planned_group.writes);
+            planned.answers.extend(planned_group.answers);
             if bytes >= LONG_BYTES_MIN {
                 tokio::task::yield_now().await;
             }
@@ -298,10 +322,10 @@ impl LeaderClient {
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<Conflicts, Status> {
-        let mut waiting = Vec::with_capacity(plans.len());
+        let mut pending_replies = Vec::with_capacity(plans.len());
         let mut transactions = Vec::with_capacity(plans.len());
         for (index, plan) in plans {
-            waiting.push((index, plan.reply, plan.transactions.len()));
+            pending_replies.push((index, plan.reply, plan.transactions.len()));
             transactions.extend(plan.transactions);
         }
         if transactions.is_empty() {
@@ -312,11 +336,12 @@ impl LeaderClient {
             .await?;
         let (mut conflicts, mut is_leader) = (Conflicts::default(), true);
         let mut outcomes = outcomes.into_iter();
-        for (index, reply, count) in waiting {
-            let reply = match combined_outcome(outcomes.by_ref().take(count)) {
+        for (index, reply, transaction_count) in pending_replies {
+            let reply = match combined_outcome(outcomes.by_ref().take(transaction_count)) {
                 Ok(Outcome::Committed { revision }) => Ok(reply.finish(revision)),
                 Ok(Outcome::Conflict { actual, .. }) => {
                     conflicts.revision = conflicts.revision.max(actual).max(planned_at + 1);
+                    // `actual` is the key's current revision, or 0 if the key does not exist.
                     conflicts.has_deletion |= actual == 0;
                     continue;
                 }
@@ -340,7 +365,8 @@ impl LeaderClient {
 }
 
 /// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each item of `requests` is the
-/// index of a request and the number of bytes that planning the request reads.
+/// index of a request and the number of bytes that planning the request reads. Each result holds a group's indexes and
+/// their total bytes.
 fn split_into_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec<usize>, usize)> {
     let mut groups: Vec<(Vec<usize>, usize)> = Vec::new();
     for (index, bytes) in requests {
@@ -359,7 +385,8 @@ fn busy_error() -> Status {
     Status::too_many_requests("this node is busy with other large requests", 1)
 }
 
-/// Fills in the replies of requests that are invalid in any state, and of those that made the planner panic.
+/// Fills in the replies of requests that are invalid regardless of the state (400, 405, 415), and of requests that made
+/// the planner panic (500).
 fn fill_invalid_replies(answers: &[(usize, Result<PlannedReply, Status>)], replies: &mut Replies) {
     for (index, answer) in answers {
         if let Err(status) = answer
@@ -387,14 +414,14 @@ fn fill_replies(
 fn combined_outcome(
     outcomes: impl Iterator<Item = Result<Outcome, ProposeError>>,
 ) -> Result<Outcome, ProposeError> {
-    let rank = |outcome: &Result<Outcome, ProposeError>| match outcome {
+    let severity = |outcome: &Result<Outcome, ProposeError>| match outcome {
         Ok(Outcome::Committed { .. }) => 0,
         Ok(Outcome::Conflict { .. }) => 1,
         Err(ProposeError::Unknown | ProposeError::Forgotten) => 3,
         Err(_) => 2,
     };
     let combined = outcomes.reduce(|worst, next| {
-        let keeps_worst = rank(&worst) > 0 && rank(&worst) >= rank(&next);
+        let keeps_worst = severity(&worst) > 0 && severity(&worst) >= severity(&next);
         if keeps_worst { worst } else { next }
     });
     combined.expect("a plan that is proposed has a transaction")
@@ -406,8 +433,8 @@ mod tests {
 
     #[test]
     fn requests_are_planned_in_groups_of_bounded_work() {
-        let groups = |work: &[usize]| {
-            let groups = split_into_groups(work.iter().copied().enumerate());
+        let groups = |request_bytes: &[usize]| {
+            let groups = split_into_groups(request_bytes.iter().copied().enumerate());
             groups
                 .into_iter()
                 .map(|(group, _)| group)

@@ -2,15 +2,17 @@
 
 use super::*;
 use crate::actors::protocol::messages::LogOptions;
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::env::frames;
 
+/// The connection's end on the node that requested the log.
 type Reader = (Outbox<FromDialler>, Inbox<FromListener>);
+/// The connection's end on the pod's node.
 type Writer = (Outbox<FromListener>, Inbox<FromDialler>);
 
 /// Both ends of a connection on which a log was requested.
 async fn connection_ends() -> (Reader, Writer) {
-    let network = Wires::default().network();
+    let network = TestNet::default().network();
     let mut listener = network.listen("[::1]:1").await.unwrap();
     let reader = frames::open(network.connect("[::1]:1").await.unwrap());
     let writer = frames::open(listener.accept().await.unwrap().0);
@@ -22,26 +24,30 @@ async fn a_reader_that_pauses_for_an_hour_still_receives_every_chunk() {
     const CHUNKS: usize = 200;
     static CHUNK: [u8; 32 << 10] = [7; 32 << 10];
     tokio::time::pause();
-    let ((reader_outbox, mut inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
-    let (log, stream) = mpsc::channel(1);
+    let ((reader_outbox, mut reader_inbox), (writer_outbox, mut writer_inbox)) =
+        connection_ends().await;
+    let (log_sender, stream) = mpsc::channel(1);
     tokio::task::spawn_local(async move {
         for _ in 0..CHUNKS {
-            log.send(Ok(Bytes::from_static(&CHUNK))).await.unwrap();
+            log_sender
+                .send(Ok(Bytes::from_static(&CHUNK)))
+                .await
+                .unwrap();
         }
     });
     let sending = tokio::task::spawn_local(async move {
-        let ended = send_chunks(stream, &writer_outbox, &mut writer_inbox).await;
+        let log_end = send_chunks(stream, &writer_outbox, &mut writer_inbox).await;
         writer_outbox.send(&FromListener::LogEnded(
-            ended.expect("the reader is still connected"),
+            log_end.expect("the reader is still connected"),
         ))
     });
-    let opening = inbox.next().await;
-    assert!(matches!(opening, Some(Ok(FromListener::Log(chunk))) if chunk.is_empty()));
-    let (chunks, mut read) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
-    tokio::task::spawn_local(forward_chunks(reader_outbox, inbox, chunks));
+    let first_frame = reader_inbox.next().await;
+    assert!(matches!(first_frame, Some(Ok(FromListener::Log(chunk))) if chunk.is_empty()));
+    let (chunks, mut client_chunks) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
+    tokio::task::spawn_local(forward_chunks(reader_outbox, reader_inbox, chunks));
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     let mut count = 0;
-    while let Some(chunk) = read.recv().await {
+    while let Some(chunk) = client_chunks.recv().await {
         count += usize::from(!chunk.unwrap().is_empty());
         if count == CHUNKS {
             break;
@@ -69,8 +75,9 @@ async fn a_readers_disconnect_is_noticed_before_the_log_opens() {
     }
 
     tokio::time::pause();
-    let ((reader_outbox, inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
-    drop((reader_outbox, inbox));
+    let ((reader_outbox, reader_inbox), (writer_outbox, mut writer_inbox)) =
+        connection_ends().await;
+    drop((reader_outbox, reader_inbox));
     let open = OpenLog {
         node: "n".into(),
         namespace: "default".into(),
@@ -80,24 +87,25 @@ async fn a_readers_disconnect_is_noticed_before_the_log_opens() {
         options: LogOptions::default(),
     };
     let agent = StuckAgent.start().recipient();
-    let answered = answer_log(agent, open, &writer_outbox, &mut writer_inbox);
-    let answered = timeout(Duration::from_secs(60), answered).await;
+    let serving = serve_log(agent, open, &writer_outbox, &mut writer_inbox);
+    let result = timeout(Duration::from_secs(60), serving).await;
     assert!(
-        answered.is_ok(),
-        "`answer_log` should return although the agent hangs"
+        result.is_ok(),
+        "`serve_log` should return although the agent hangs"
     );
 }
 
 #[actix::test]
 async fn streaming_of_an_idle_log_stops_when_the_reader_disconnects() {
     tokio::time::pause();
-    let ((reader_outbox, inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
-    let (log, stream) = mpsc::channel(1);
-    let (chunks, read) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
-    tokio::task::spawn_local(forward_chunks(reader_outbox, inbox, chunks));
-    drop(read);
-    let ended = send_chunks(stream, &writer_outbox, &mut writer_inbox);
-    let ended = timeout(Duration::from_secs(60), ended).await;
-    assert_eq!(ended.expect("`send_chunks` should return"), None);
-    assert!(log.is_closed());
+    let ((reader_outbox, reader_inbox), (writer_outbox, mut writer_inbox)) =
+        connection_ends().await;
+    let (log_sender, stream) = mpsc::channel(1);
+    let (chunks, client_chunks) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
+    tokio::task::spawn_local(forward_chunks(reader_outbox, reader_inbox, chunks));
+    drop(client_chunks);
+    let sending = send_chunks(stream, &writer_outbox, &mut writer_inbox);
+    let result = timeout(Duration::from_secs(60), sending).await;
+    assert_eq!(result.expect("`send_chunks` should return"), None);
+    assert!(log_sender.is_closed());
 }

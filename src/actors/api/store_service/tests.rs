@@ -14,26 +14,26 @@ use crate::actors::protocol::dial::{AcceptedConnection, greet};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::actors::raft::peer::{SoftState, StartRaft};
 use crate::actors::testing::host::{contact, env, peer_address};
-use crate::actors::testing::network::Wires;
-use crate::actors::testing::peer::{counted_peer, silent_peer};
+use crate::actors::testing::network::TestNet;
+use crate::actors::testing::peer::{recorded_peer, silent_peer};
 use crate::actors::testing::seed::serve_identity;
 use crate::env::network::Listener;
 use crate::raft::{ClusterId, Configuration, PeerId, Role};
 use crate::resource::{Deletion, Options, ResourceName, Verb};
 use crate::store::{Command, Operation, Outcome, ProposalId, Record, Store, Transaction};
 
-fn service(wires: &Wires) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
-    service_with_peer(wires, silent_peer())
+fn service(net: &TestNet) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
+    start_service_with_peer(net, silent_peer())
 }
 
-fn service_with_peer(
-    wires: &Wires,
+fn start_service_with_peer(
+    net: &TestNet,
     peer: Addr<RaftPeer>,
 ) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
-    let (publisher, known) = watch::channel(None);
-    let rpc_client = RpcClient::new(wires.network()).start();
-    let service = StoreService::new(PeerId(1), publisher, peer, rpc_client, &env(wires, 1), 3);
-    (service.start(), known)
+    let (publisher, cluster_view) = watch::channel(None);
+    let rpc_client = RpcClient::new(net.network()).start();
+    let service = StoreService::new(PeerId(1), publisher, peer, rpc_client, &env(net, 1), 3);
+    (service.start(), cluster_view)
 }
 
 /// The message that peer 1 publishes with these members and this leader.
@@ -61,7 +61,7 @@ fn published(members: &[u16], leader: Option<u64>) -> Published {
     }
 }
 
-fn request() -> Request {
+fn create_request() -> Request {
     Request {
         resource: ResourceName::new("", "v1", "namespaces"),
         namespace: None,
@@ -76,17 +76,17 @@ fn request() -> Request {
 
 #[actix::test]
 async fn only_a_member_holds_a_replica() {
-    let (service, known) = service(&Wires::default());
+    let (service, cluster_view) = service(&TestNet::default());
     let cases: [(&[u16], bool); 4] = [(&[], false), (&[1, 2], true), (&[2], false), (&[1], true)];
-    for (members, replica) in cases {
+    for (members, has_replica) in cases {
         service.send(published(members, None)).await.unwrap();
-        assert_eq!(known.borrow().is_some(), replica, "{members:?}");
+        assert_eq!(cluster_view.borrow().is_some(), has_replica, "{members:?}");
     }
 }
 
 #[actix::test]
 async fn a_removed_node_ends_its_watches() {
-    let (service, _) = service(&Wires::default());
+    let (service, _) = service(&TestNet::default());
     service.send(published(&[1, 2], None)).await.unwrap();
     let watch = Watch {
         prefix: "pods/".into(),
@@ -97,18 +97,19 @@ async fn a_removed_node_ends_its_watches() {
     assert!(watch.events.recv().await.is_none());
 }
 
-/// Batches that a watcher has not read stay in memory. So a watcher that reads nothing must be dropped.
+/// Unread batches stay in memory, so a watcher that reads nothing must be dropped. A watcher whose prefix has no
+/// changes is not behind, and stays.
 #[actix::test]
 async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
     const BYTES: usize = 1 << 20;
-    let (service, _) = service(&Wires::default());
+    let (service, _) = service(&TestNet::default());
     service.send(published(&[1, 2], None)).await.unwrap();
     let watch = async |prefix: &str| {
         let prefix = prefix.to_owned();
         let watch = service.send(Watch { prefix, after: 0 }).await;
         watch.unwrap().unwrap().events
     };
-    let change = async |key: &str, revision| {
+    let publish_change = async |key: &str, revision| {
         let record = Record {
             create_revision: revision,
             mod_revision: revision,
@@ -124,35 +125,38 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
         }]);
         service.send(publication).await.unwrap();
     };
-    let (mut reading, mut stuck, mut quiet) = (
+    let (mut reading_watch, mut stuck_watch, mut quiet_watch) = (
         watch("configmaps/").await,
         watch("secrets/").await,
         watch("pods/").await,
     );
-    change("secrets/a/b", 1).await;
+    publish_change("secrets/a/b", 1).await;
     let revisions = 2 * WATCH_BACKLOG_BYTES_MAX / BYTES as u64;
     for revision in 2..revisions {
-        change("configmaps/a/b", revision).await;
-        assert_eq!(reading.recv().await.unwrap()[0].revision, revision);
+        publish_change("configmaps/a/b", revision).await;
+        assert_eq!(reading_watch.recv().await.unwrap()[0].revision, revision);
     }
     assert!(
-        stuck.recv().await.is_some(),
+        stuck_watch.recv().await.is_some(),
         "the queued batch should arrive"
     );
-    assert!(stuck.recv().await.is_none(), "the watch should be closed");
-    let received = quiet.try_recv();
+    assert!(
+        stuck_watch.recv().await.is_none(),
+        "the watch should be closed"
+    );
+    let received = quiet_watch.try_recv();
     assert_eq!(received, Err(mpsc::error::TryRecvError::Empty));
 }
 
 #[actix::test]
 async fn a_write_fails_at_its_deadline_if_the_known_leader_is_unreachable() {
     tokio::time::pause();
-    let (service, _) = service(&Wires::default());
+    let (service, _) = service(&TestNet::default());
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let start = Instant::now();
     let submitted = timeout(
         Duration::from_secs(60),
-        service.send(Submit(vec![request()])),
+        service.send(Submit(vec![create_request()])),
     );
     let replies = submitted
         .await
@@ -162,20 +166,21 @@ async fn a_write_fails_at_its_deadline_if_the_known_leader_is_unreachable() {
     assert!(start.elapsed() < Duration::from_secs(12));
 }
 
-/// A node that lost leadership without noticing may have a stale state.
+/// A node that lost leadership without noticing may have a stale state. So it may reject an invalid request (400), but
+/// it must not report that an object does not exist (503 instead of 404).
 #[actix::test]
 async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     tokio::time::pause();
-    let (service, _) = service(&Wires::default());
+    let (service, _) = service(&TestNet::default());
     let mut leading = published(&[1, 2], Some(1));
     leading.soft_state.leads = true;
     service.send(leading).await.unwrap();
-    let mut absent = request();
-    absent.name = Some("none".into());
-    absent.verb = Verb::Delete(Deletion::default());
-    let mut invalid = request();
+    let mut delete_absent = create_request();
+    delete_absent.name = Some("none".into());
+    delete_absent.verb = Verb::Delete(Deletion::default());
+    let mut invalid = create_request();
     invalid.verb = Verb::Create(serde_json::json!([]));
-    let submitted = service.send(Submit(vec![absent, invalid]));
+    let submitted = service.send(Submit(vec![delete_absent, invalid]));
     let replies = timeout(Duration::from_secs(60), submitted).await;
     let codes = replies
         .expect("the write should end in time")
@@ -185,7 +190,7 @@ async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     assert_eq!(codes, [503, 400]);
 }
 
-/// Accepts a node's connection, and returns the first call on it.
+/// Accepts a node's connection. Returns the connection, the id of the first call on it, and that call.
 async fn accept_call(leader: &mut Box<dyn Listener>) -> (AcceptedConnection, u64, Call) {
     let stream = leader.accept().await.unwrap().0;
     let mut node = greet(stream).await.unwrap();
@@ -198,11 +203,11 @@ async fn accept_call(leader: &mut Box<dyn Listener>) -> (AcceptedConnection, u64
 #[actix::test]
 async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
-    let (service, _) = service(&wires);
+    let net = TestNet::default();
+    let mut leader = net.network().listen(&contact(2).address).await.unwrap();
+    let (service, _) = service(&net);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let submitted = tokio::task::spawn_local(service.send(Submit(vec![request()])));
+    let submitted = tokio::task::spawn_local(service.send(Submit(vec![create_request()])));
     drop(accept_call(&mut leader).await);
     let reconnect = timeout(Duration::from_secs(30), leader.accept()).await;
     assert!(reconnect.is_err(), "the write should not be sent again");
@@ -213,28 +218,29 @@ async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
 #[actix::test]
 async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let listen = async |number| wires.network().listen(&contact(number).address).await;
-    let (mut first, mut second) = (listen(2).await.unwrap(), listen(3).await.unwrap());
-    let (service, _) = service(&wires);
+    let net = TestNet::default();
+    let listen = async |number| net.network().listen(&contact(number).address).await;
+    let (mut first_leader, mut second_leader) =
+        (listen(2).await.unwrap(), listen(3).await.unwrap());
+    let (service, _) = service(&net);
     service.send(published(&[1, 2, 3], Some(2))).await.unwrap();
-    let submitted = tokio::task::spawn_local(service.send(Submit(vec![request()])));
-    let (_silent, _, call) = accept_call(&mut first).await;
-    let Call::Commit(before) = call else {
+    let submitted = tokio::task::spawn_local(service.send(Submit(vec![create_request()])));
+    let (_unanswered_connection, _, call) = accept_call(&mut first_leader).await;
+    let Call::Commit(original) = call else {
         panic!("{call:?}");
     };
-    assert_eq!((before.term, before.asked_before), (1, None));
+    assert_eq!((original.term, original.asked_before), (1, None));
     let mut next_term = published(&[1, 2, 3], None);
     next_term.soft_state.term = 2;
     service.send(next_term.clone()).await.unwrap();
     next_term.soft_state.leader = Some(PeerId(3));
     service.send(next_term).await.unwrap();
-    let (node, id, call) = accept_call(&mut second).await;
-    let Call::Commit(after) = call else {
+    let (node, id, call) = accept_call(&mut second_leader).await;
+    let Call::Commit(retry) = call else {
         panic!("{call:?}");
     };
-    assert_eq!((after.term, after.asked_before), (2, Some(0)));
-    assert_eq!(after.transactions, before.transactions);
+    assert_eq!((retry.term, retry.asked_before), (2, Some(0)));
+    assert_eq!(retry.transactions, original.transactions);
     let outcome = Outcome::Committed { revision: 7 };
     let answer = Ok(Answer::Committed(vec![Ok(outcome)]));
     (node.outbox.send(&FromListener::Answer { id, answer })).unwrap();
@@ -249,11 +255,11 @@ async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id()
 #[actix::test]
 async fn invalid_request_never_reaches_the_leader() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
-    let (service, _) = service(&wires);
+    let net = TestNet::default();
+    let mut leader = net.network().listen(&contact(2).address).await.unwrap();
+    let (service, _) = service(&net);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let mut invalid = request();
+    let mut invalid = create_request();
     invalid.verb = Verb::Create(serde_json::json!([]));
     let replies = service.send(Submit(vec![invalid])).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 400);
@@ -282,14 +288,14 @@ impl Clock for JumpingClock {
 /// Counts how often other tasks ran while `work` was in progress.
 async fn count_turns_during(work: impl Future<Output = ()>) -> usize {
     let turns = Rc::new(Cell::new(0));
-    let counted = turns.clone();
-    let ticks = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
-        counted.set(counted.get() + 1);
+    let shared_turns = turns.clone();
+    let counting_task = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
+        shared_turns.set(shared_turns.get() + 1);
         cx.waker().wake_by_ref();
         Poll::Pending
     }));
     work.await;
-    ticks.abort();
+    counting_task.abort();
     turns.get()
 }
 
@@ -297,19 +303,19 @@ async fn count_turns_during(work: impl Future<Output = ()>) -> usize {
 #[actix::test]
 async fn other_actors_run_between_the_requests_of_many_clients() {
     const CLIENTS: usize = 90;
-    let wires = Wires::default();
+    let net = TestNet::default();
     let env = Env {
         clock: Rc::new(JumpingClock(Cell::default())),
-        ..env(&wires, 1)
+        ..env(&net, 1)
     };
-    let rpc_client = RpcClient::new(wires.network()).start();
+    let rpc_client = RpcClient::new(net.network()).start();
     let (publisher, _known) = watch::channel(None);
     let service =
         StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3).start();
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let invalid = Request {
         verb: Verb::Create(serde_json::json!([])),
-        ..request()
+        ..create_request()
     };
     let writes = (0..CLIENTS).map(|_| service.send(Submit(vec![invalid.clone()])));
     let writes = async {
@@ -334,14 +340,14 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
     assert!(turns >= CLIENTS, "{turns} turns between history reads");
 }
 
-/// A precondition can only protect an object that the selector found. On a stale copy of the state, the deletion would
-/// miss objects whose creation was already acknowledged.
+/// On a stale copy of the state, the selector would miss objects whose creation was already acknowledged. No
+/// precondition would detect that.
 #[actix::test]
 async fn deleting_a_collection_needs_an_up_to_date_state() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
-    let (service, _) = service(&wires);
+    let net = TestNet::default();
+    let mut leader = net.network().listen(&contact(2).address).await.unwrap();
+    let (service, _) = service(&net);
     let mut store = Store::new();
     let put = Operation::Put {
         key: "configmaps/default/a".into(),
@@ -361,7 +367,7 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
     let mut publication = published(&[1, 2], Some(2));
     publication.view = store.view();
     service.send(publication).await.unwrap();
-    let mut collection = request();
+    let mut collection = create_request();
     collection.resource = ResourceName::new("", "v1", "configmaps");
     collection.namespace = Some("default".into());
     collection.verb = Verb::DeleteCollection {
@@ -379,36 +385,38 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
 #[actix::test]
 async fn a_write_fails_with_the_leaders_name_if_the_leader_runs_an_older_version() {
     tokio::time::pause();
-    let (service, _) = service(&Wires::default());
+    let (service, _) = service(&TestNet::default());
     let mut publication = published(&[1, 2], Some(2));
-    let older = crate::actors::protocol::wire::Contact {
+    let old_version = crate::actors::protocol::wire::Contact {
         takes_commits: false,
         ..contact(2)
     };
     let configuration = Arc::make_mut(&mut publication.soft_state.configuration);
-    configuration.contacts.insert(PeerId(2), older.encode());
+    configuration
+        .contacts
+        .insert(PeerId(2), old_version.encode());
     service.send(publication).await.unwrap();
-    let replies = service.send(Submit(vec![request()])).await.unwrap();
-    let refused = replies[0].as_ref().unwrap_err();
-    assert_eq!(refused.code, 503);
+    let replies = service.send(Submit(vec![create_request()])).await.unwrap();
+    let error = replies[0].as_ref().unwrap_err();
+    assert_eq!(error.code, 503);
     assert!(
-        refused
+        error
             .message
             .contains("the leader n2 runs an older version"),
-        "{refused}"
+        "{error}"
     );
 }
 
 #[actix::test]
 async fn writes_of_the_leaders_own_actors_are_never_forwarded() {
     tokio::time::pause();
-    let wires = Wires::default();
-    let mut successor = wires.network().listen(&contact(2).address).await.unwrap();
-    let (service, _) = service(&wires);
+    let net = TestNet::default();
+    let mut successor = net.network().listen(&contact(2).address).await.unwrap();
+    let (service, _) = service(&net);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let leader_only = LeaderOnly::new(service).start();
     let replies = leader_only
-        .send(Submit(vec![request(), request()]))
+        .send(Submit(vec![create_request(), create_request()]))
         .await
         .unwrap();
     let reasons = replies.into_iter().map(|reply| reply.unwrap_err().reason);
@@ -417,8 +425,8 @@ async fn writes_of_the_leaders_own_actors_are_never_forwarded() {
     assert!(forwarded.is_err());
 }
 
-/// The identity that node `number` reports. It names `leader` as its leader. `members` is empty unless the node is the
-/// leader itself.
+/// The identity that node `number` reports. The node names `leader` as its leader. `members` is empty unless the node
+/// is the leader itself.
 fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     Identity {
         id: PeerId(number.into()),
@@ -433,8 +441,8 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     }
 }
 
-/// The other members that the node knew have been replaced. All members report the same API address, so only their ids
-/// distinguish them.
+/// Node 1 knows the members 2 and 3, which have been replaced. Node 2 refers it to the new leader, node 4. All members
+/// report the same API address, so only their ids distinguish them.
 #[actix::test]
 async fn a_node_learns_of_its_removal_from_the_leader_that_other_nodes_report() {
     tokio::time::pause();
@@ -443,21 +451,21 @@ async fn a_node_learns_of_its_removal_from_the_leader_that_other_nodes_report() 
         ("the node is still a member", &[1, 4, 5], false),
     ];
     for (case, members, removed) in cases {
-        let wires = Wires::default();
-        serve_identity(&wires, identity(2, 4, &[]));
-        serve_identity(&wires, identity(4, 4, members));
-        let (service, known) = service(&wires);
+        let net = TestNet::default();
+        serve_identity(&net, identity(2, 4, &[]));
+        serve_identity(&net, identity(4, 4, members));
+        let (service, cluster_view) = service(&net);
         service.send(published(&[1, 2, 3], None)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(known.borrow().is_none(), removed, "{case}");
+        assert_eq!(cluster_view.borrow().is_none(), removed, "{case}");
     }
 }
 
-/// Otherwise the node would keep requesting votes from every peer that it ever knew.
+/// A removed node must stop its elections, or it would keep requesting votes from every peer that it ever knew.
 #[actix::test]
 async fn a_removed_node_asks_for_no_votes() {
     tokio::time::pause();
-    let (peer, sent) = counted_peer();
+    let (peer, sent) = recorded_peer();
     let soft_state = published(&[1, 2, 3], None).soft_state;
     let (cluster, id) = (soft_state.cluster, soft_state.id);
     let configuration = Configuration {
@@ -466,15 +474,15 @@ async fn a_removed_node_asks_for_no_votes() {
     };
     let bootstrap = Some(configuration);
     peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-    let (service, _) = service_with_peer(&Wires::default(), peer);
+    let (service, _) = start_service_with_peer(&TestNet::default(), peer);
     service.send(published(&[1, 2, 3], None)).await.unwrap();
     for removed in [false, true] {
-        let verdict = RemovalChecked {
+        let removal_check = RemovalChecked {
             cluster,
             id,
             removed,
         };
-        service.send(verdict).await.unwrap();
+        service.send(removal_check).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         let before = sent.envelopes.get();
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -486,34 +494,34 @@ async fn a_removed_node_asks_for_no_votes() {
 #[actix::test]
 async fn a_followers_answer_does_not_prove_a_removal() {
     tokio::time::pause();
-    let wires = Wires::default();
-    serve_identity(&wires, identity(2, 3, &[]));
-    let (service, known) = service(&wires);
+    let net = TestNet::default();
+    serve_identity(&net, identity(2, 3, &[]));
+    let (service, cluster_view) = service(&net);
     service.send(published(&[1, 2, 3], None)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert!(known.borrow().is_some());
+    assert!(cluster_view.borrow().is_some());
 }
 
 /// A removal from the previous epoch does not apply to the current epoch.
 #[actix::test]
 async fn a_late_removal_does_not_affect_the_next_epoch() {
-    let (service, known) = service(&Wires::default());
-    let mut now = published(&[1, 2], None);
-    now.soft_state.cluster.epoch = 1;
-    service.send(now.clone()).await.unwrap();
-    for (epoch, stays) in [(0, true), (1, false)] {
+    let (service, cluster_view) = service(&TestNet::default());
+    let mut current = published(&[1, 2], None);
+    current.soft_state.cluster.epoch = 1;
+    service.send(current.clone()).await.unwrap();
+    for (epoch, keeps_replica) in [(0, true), (1, false)] {
         let cluster = ClusterId {
             epoch,
-            ..now.soft_state.cluster
+            ..current.soft_state.cluster
         };
         let (id, removed) = (PeerId(1), true);
-        let verdict = RemovalChecked {
+        let removal_check = RemovalChecked {
             cluster,
             id,
             removed,
         };
-        service.send(verdict).await.unwrap();
-        assert_eq!(known.borrow().is_some(), stays);
+        service.send(removal_check).await.unwrap();
+        assert_eq!(cluster_view.borrow().is_some(), keeps_replica);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of a stream between a client and a command on another node: slow readers, disconnects and the end of input.
 
 use super::*;
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::env::frames;
 
 /// The command's ends of the channels.
@@ -11,9 +11,9 @@ struct Command {
     output: mpsc::Sender<ExecOutput>,
 }
 
-/// Connects a client to a command through two nodes, and returns the channels of both.
-async fn connected() -> (Exec, Command) {
-    let network = Wires::default().network();
+/// Connects a client to a command through two nodes. Returns the client's channels and the command's channels.
+async fn connect_client_and_command() -> (Exec, Command) {
+    let network = TestNet::default().network();
     let mut listener = network.listen("[::1]:1").await.unwrap();
     let (outbox, mut inbox) = frames::open(network.connect("[::1]:1").await.unwrap());
     let (pod_outbox, mut pod_inbox) = frames::open(listener.accept().await.unwrap().0);
@@ -27,25 +27,27 @@ async fn connected() -> (Exec, Command) {
     };
     tokio::task::spawn_local(async move {
         if let Some(ended) = PodEnd::new(exec).pump(&pod_outbox, &mut pod_inbox).await {
-            let last = FromListener::Stream(FromPod::Output(ended));
-            pod_outbox.send_when_ready(&last).await.unwrap();
+            let last_frame = FromListener::Stream(FromPod::Output(ended));
+            pod_outbox.send_when_ready(&last_frame).await.unwrap();
         }
     });
-    let first = inbox.next().await;
-    let opened = FromPod::Opened {
+    let first_frame = inbox.next().await;
+    let expected_frame = FromPod::Opened {
         stdin: true,
         terminal: true,
     };
+    let expected_text = format!("{expected_frame:?}");
     assert!(
-        matches!(&first, Some(Ok(FromListener::Stream(first))) if format!("{first:?}") == format!("{opened:?}")),
-        "{first:?}"
+        matches!(&first_frame, Some(Ok(FromListener::Stream(frame))) if format!("{frame:?}") == expected_text),
+        "{first_frame:?}"
     );
     let command = Command {
         stdin: inputs,
         size: sizes,
         output: outputs,
     };
-    (relay(outbox, inbox, true, true), command)
+    let (has_stdin, has_terminal) = (true, true);
+    (relay(outbox, inbox, has_stdin, has_terminal), command)
 }
 
 fn chunk(number: usize) -> Bytes {
@@ -56,7 +58,7 @@ fn chunk(number: usize) -> Bytes {
 async fn all_chunks_arrive_in_order_even_if_client_and_command_are_slow() {
     const CHUNKS: usize = 100;
     tokio::time::pause();
-    let (mut client, mut command) = connected().await;
+    let (mut client, mut command) = connect_client_and_command().await;
     let stdin = client.stdin.take().unwrap();
     tokio::task::spawn_local(async move {
         for number in 0..CHUNKS {
@@ -88,14 +90,14 @@ async fn all_chunks_arrive_in_order_even_if_client_and_command_are_slow() {
 
 #[actix::test]
 async fn the_stream_ends_on_one_side_when_the_other_side_disconnects() {
-    let (client, command) = connected().await;
+    let (client, command) = connect_client_and_command().await;
     drop(client);
     let closed = timeout(Duration::from_secs(10), command.output.closed());
     closed
         .await
         .expect("the command's output should be closed when the client disconnects");
 
-    let (mut client, command) = connected().await;
+    let (mut client, command) = connect_client_and_command().await;
     drop(command);
     let ended = client.output.recv().await;
     assert!(
@@ -106,7 +108,7 @@ async fn the_stream_ends_on_one_side_when_the_other_side_disconnects() {
 
 #[actix::test]
 async fn the_terminal_is_resized_when_the_clients_window_changes() {
-    let (client, mut command) = connected().await;
+    let (client, mut command) = connect_client_and_command().await;
     for columns in [80, 120] {
         let size = TerminalSize { rows: 24, columns };
         client.size.as_ref().unwrap().send(size).unwrap();

@@ -44,7 +44,7 @@ pub(super) enum OrderError {
 }
 
 /// A certificate and its key, in PEM.
-pub(super) struct Issued {
+pub(super) struct IssuedCertificate {
     pub(super) chain: String,
     pub(super) key: String,
 }
@@ -55,24 +55,26 @@ pub(super) async fn order(
     hosts: &BTreeSet<String>,
     view: &View,
     submit: &Recipient<Submit>,
-) -> Result<Issued, OrderError> {
-    let account = account(options, view, submit).await?;
+) -> Result<IssuedCertificate, OrderError> {
+    let account = load_or_create_account(options, view, submit).await?;
     let names: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
     let mut order = account.new_order(&NewOrder::new(&names)).await?;
     let mut tokens = Map::new();
-    let solved = solve_challenges(&mut order, &mut tokens, submit).await;
+    let challenge_result = solve_challenges(&mut order, &mut tokens, submit).await;
     if !tokens.is_empty() {
-        // In a merge patch, null removes a key. If the write fails, an unused token remains, which is harmless.
+        // Remove the tokens again (in a merge patch, null removes a key). If the write fails, an unused token remains,
+        // which is harmless.
         let removals = tokens.into_iter().map(|(token, _)| (token, Value::Null));
         let _ = publish_tokens(removals.collect(), submit).await;
     }
-    solved?;
+    challenge_result?;
     let key = order.finalize().await?;
     let chain = order.poll_certificate(&POLLING).await?;
-    Ok(Issued { chain, key })
+    Ok(IssuedCertificate { chain, key })
 }
 
-/// Answers the server's challenge for each host, and waits for the result. `tokens` collects the published responses.
+/// Answers the server's challenge for each host, and waits for the result. Adds each published token and its response
+/// to `tokens`, so that the caller can remove them later.
 async fn solve_challenges(
     order: &mut Order,
     tokens: &mut Map<String, Value>,
@@ -87,8 +89,8 @@ async fn solve_challenges(
         let name = authorization.identifier().to_string();
         let challenge = authorization.challenge(ChallengeType::Http01);
         let challenge = challenge.ok_or(OrderError::NoHttpChallenge(name))?;
-        let answer = challenge.key_authorization().as_str().to_owned();
-        tokens.insert(challenge.token.clone(), answer.into());
+        let response = challenge.key_authorization().as_str().to_owned();
+        tokens.insert(challenge.token.clone(), response.into());
     }
     if !tokens.is_empty() {
         publish_tokens(tokens.clone(), submit)
@@ -96,6 +98,7 @@ async fn solve_challenges(
             .map_err(OrderError::Store)?;
         sleep(PROPAGATION_DELAY).await;
     }
+    // Tell the server that it may now request the responses.
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -108,6 +111,7 @@ async fn solve_challenges(
     if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
         return Ok(());
     }
+    // The order has failed. Find out which hosts were not verified, and why.
     let mut failed_hosts = Vec::new();
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -130,7 +134,7 @@ async fn solve_challenges(
     Err(OrderError::Unverified(failed_hosts.join(", ")))
 }
 
-/// Writes tokens and their answers to the ConfigMap that all nodes read.
+/// Writes tokens and their responses to the ConfigMap that all nodes read.
 async fn publish_tokens(
     tokens: Map<String, Value>,
     submit: &Recipient<Submit>,
@@ -139,18 +143,18 @@ async fn publish_tokens(
     let written = write(submit, patch("configmaps", &key, json!({ "data": tokens }))).await;
     match written {
         Err(status) if status.code == 404 => {
-            let map = json!({
+            let config_map = json!({
                 "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CHALLENGES_CONFIG_MAP}, "data": tokens,
             });
-            let maps = ResourceName::new("", "v1", "configmaps");
-            write(submit, WRITER.create(maps, NAMESPACE, map)).await
+            let config_maps = ResourceName::new("", "v1", "configmaps");
+            write(submit, WRITER.create(config_maps, NAMESPACE, config_map)).await
         }
         written => written,
     }
 }
 
 /// Returns the cluster's account at the ACME server. The account is created for the first order.
-async fn account(
+async fn load_or_create_account(
     options: &AcmeOptions,
     view: &View,
     submit: &Recipient<Submit>,
@@ -170,12 +174,12 @@ async fn account(
         return Ok(Account::builder()?.from_credentials(credentials).await?);
     }
     let contact = format!("mailto:{}", options.email);
-    let new = NewAccount {
+    let new_account = NewAccount {
         contact: &[&contact],
         terms_of_service_agreed: true,
         only_return_existing: false,
     };
-    let created = Account::builder()?.create(&new, options.server.clone(), None);
+    let created = Account::builder()?.create(&new_account, options.server.clone(), None);
     let (account, credentials) = created.await?;
     let credentials = serde_json::to_string(&credentials).map_err(instant_acme::Error::from)?;
     let string_data = json!({"server": options.server, "credentials": credentials});

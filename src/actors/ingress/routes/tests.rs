@@ -4,9 +4,10 @@ use serde_json::{Value, json};
 
 use super::*;
 
+/// One Service, which is named `web`, and its EndpointSlices.
 struct FakeServices(Arc<Service>, Vec<Arc<EndpointSlice>>);
 
-impl Services for FakeServices {
+impl ObjectLookup for FakeServices {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
         (key.name == "web").then(|| self.0.clone())
     }
@@ -15,7 +16,7 @@ impl Services for FakeServices {
         self.1.clone()
     }
 
-    fn users(&self, _: &str, passwords: &Passwords) -> UsersResult {
+    fn users(&self, _: &str, passwords: &BasicAuthSettings) -> UsersResult {
         Users::parse("r", "").map(Arc::new).and_then(|users| {
             let exists = passwords.secret == "users";
             exists
@@ -25,8 +26,8 @@ impl Services for FakeServices {
     }
 }
 
-/// A Service `web` whose port 80 is named `http`. `endpoints` are its addresses, each with its conditions.
-fn web(endpoints: &[(&str, Value)]) -> FakeServices {
+/// A Service `web_service` whose port 80 is named `http`. `endpoints` are its addresses, each with its conditions.
+fn web_service(endpoints: &[(&str, Value)]) -> FakeServices {
     let ports = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
     let service = json!({"metadata": {"name": "web"}, "spec": {"ports": ports}});
     let endpoints: Vec<Value> = endpoints
@@ -44,15 +45,19 @@ fn web(endpoints: &[(&str, Value)]) -> FakeServices {
     )
 }
 
+/// Builds the rules of Ingresses with these specs. A spec's extra key `annotations` holds the Ingress's annotations.
 fn rules_of(ingresses: &[Value], services: &FakeServices) -> Vec<Rule> {
     let typed: Vec<(ObjectKey, Arc<Ingress>)> = ingresses
         .iter()
         .enumerate()
-        .map(|(at, spec)| {
+        .map(|(index, spec)| {
             let mut object = json!({"metadata": {}, "spec": spec});
             object["metadata"]["annotations"] = spec["annotations"].clone();
             let object = serde_json::from_value(object).unwrap();
-            (ObjectKey::new("default", at.to_string()), Arc::new(object))
+            (
+                ObjectKey::new("default", index.to_string()),
+                Arc::new(object),
+            )
         })
         .collect();
     rules(
@@ -61,7 +66,7 @@ fn rules_of(ingresses: &[Value], services: &FakeServices) -> Vec<Rule> {
     )
 }
 
-fn rules(ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>, services: &dyn Services) -> Vec<Rule> {
+fn rules(ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>, services: &dyn ObjectLookup) -> Vec<Rule> {
     let mut rules = Rules::new(services);
     for (key, object) in oldest_first(ingresses) {
         rules.add(key, object);
@@ -78,7 +83,7 @@ fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
     let spec = json!({"defaultBackend": backend_to("web", json!({"name": "http"}))});
     let ready = json!({"ready": true});
     let terminating = json!({"ready": false, "serving": true, "terminating": true});
-    let gone = json!({"ready": false, "serving": false});
+    let not_serving = json!({"ready": false, "serving": false});
     let cases = [
         (
             vec![
@@ -89,17 +94,17 @@ fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
             vec!["10.0.0.1:8080", "10.0.0.2:8080"],
         ),
         (
-            vec![("10.0.0.3", &terminating), ("10.0.0.4", &gone)],
+            vec![("10.0.0.3", &terminating), ("10.0.0.4", &not_serving)],
             vec!["10.0.0.3:8080"],
         ),
-        (vec![("10.0.0.4", &gone)], vec![]),
+        (vec![("10.0.0.4", &not_serving)], vec![]),
     ];
     for (endpoints, expected) in cases {
         let endpoints: Vec<_> = endpoints
             .into_iter()
             .map(|(ip, c)| (ip, c.clone()))
             .collect();
-        let rules = rules_of(std::slice::from_ref(&spec), &web(&endpoints));
+        let rules = rules_of(std::slice::from_ref(&spec), &web_service(&endpoints));
         assert_eq!(*rules[0].route.endpoints, expected);
     }
 }
@@ -108,7 +113,7 @@ fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
 fn paths_to_one_service_share_its_endpoints() {
     let path = |path: &str| json!({"path": path, "pathType": "Prefix", "backend": backend_to("web", json!({"number": 80}))});
     let spec = json!({"rules": [{"http": {"paths": [path("/a"), path("/b")]}}]});
-    let rules = rules_of(&[spec], &web(&[("10.0.0.1", json!({}))]));
+    let rules = rules_of(&[spec], &web_service(&[("10.0.0.1", json!({}))]));
     let [a, b] = &rules[..] else { panic!() };
     assert_eq!(a.route.endpoints.len(), 1);
     assert!(Arc::ptr_eq(&a.route.endpoints, &b.route.endpoints));
@@ -116,7 +121,7 @@ fn paths_to_one_service_share_its_endpoints() {
 
 #[test]
 fn a_route_is_closed_with_a_reason_if_its_service_or_port_is_missing() {
-    let services = web(&[]);
+    let services = web_service(&[]);
     for (backend, reason) in [
         (backend_to("web", json!({"number": 80})), None),
         (
@@ -133,7 +138,7 @@ fn a_route_is_closed_with_a_reason_if_its_service_or_port_is_missing() {
         ),
     ] {
         let rules = rules_of(&[json!({ "defaultBackend": backend })], &services);
-        let closed = rules[0].route.closed.as_deref();
+        let closed = rules[0].route.closed_reason.as_deref();
         assert_eq!(closed.is_some(), reason.is_some());
         assert!(
             closed
@@ -149,7 +154,7 @@ fn paths_are_patterns_only_if_annotations_say_so() {
     let match_of = |path: &str, annotations: Value| {
         let path = json!({"path": path, "pathType": "Prefix", "backend": backend_to("web", json!({"number": 80}))});
         let spec = json!({"annotations": annotations, "rules": [{"host": "A.b", "http": {"paths": [path]}}]});
-        let rule = rules_of(&[spec], &web(&[])).remove(0);
+        let rule = rules_of(&[spec], &web_service(&[])).remove(0);
         assert_eq!(rule.host, "a.b");
         (rule.path, rule.rewrite)
     };
@@ -172,34 +177,39 @@ fn paths_are_patterns_only_if_annotations_say_so() {
             None,
         ),
     ];
-    for (path, annotations, matched, rewrite) in cases {
-        assert_eq!(match_of(path, annotations), (matched, rewrite), "{path}");
+    for (path, annotations, path_match, rewrite) in cases {
+        assert_eq!(match_of(path, annotations), (path_match, rewrite), "{path}");
     }
 }
 
 #[test]
 fn tls_is_required_only_if_an_annotation_asks_for_it() {
-    let redirect = |name: &str, hosts: Value| {
+    let needs_tls_with = |name: &str, hosts: Value| {
         let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": backend_to("web", json!({"number": 80}))}]});
         let rules = json!([{"host": "a", "http": paths}, {"host": "b", "http": paths}]);
         let annotations = json!({format!("nginx.ingress.kubernetes.io/{name}"): "true"});
         let spec = json!({"annotations": annotations, "tls": [{"hosts": hosts}], "rules": rules});
-        let rules = rules_of(&[spec], &web(&[]));
+        let rules = rules_of(&[spec], &web_service(&[]));
         rules
             .iter()
             .map(|rule| rule.route.needs_tls)
             .collect::<Vec<_>>()
     };
-    assert_eq!(redirect("use-regex", json!(["a"])), [false, false]);
-    assert_eq!(redirect("ssl-redirect", json!(["a"])), [true, false]);
-    assert_eq!(redirect("force-ssl-redirect", json!([])), [true, true]);
+    // The results are for the hosts `a` and `b`. `use-regex` stands for any unrelated annotation.
+    assert_eq!(needs_tls_with("use-regex", json!(["a"])), [false, false]);
+    assert_eq!(needs_tls_with("ssl-redirect", json!(["a"])), [true, false]);
+    assert_eq!(
+        needs_tls_with("force-ssl-redirect", json!([])),
+        [true, true]
+    );
 }
 
 #[test]
 fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
+    /// Every Service except `web` is an `ExternalName` Service that points to the name in the first field.
     struct AliasServices(&'static str, FakeServices);
 
-    impl Services for AliasServices {
+    impl ObjectLookup for AliasServices {
         fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
             if key.name == "web" {
                 return self.1.service(key);
@@ -215,25 +225,26 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
             self.1.slices(key)
         }
 
-        fn users(&self, namespace: &str, passwords: &Passwords) -> UsersResult {
+        fn users(&self, namespace: &str, passwords: &BasicAuthSettings) -> UsersResult {
             self.1.users(namespace, passwords)
         }
     }
 
+    // Returns the route's endpoints, its protocol, whether it is closed, and the number of Services that it uses.
     let route_of = |name, port: i32| {
-        let services = AliasServices(name, web(&[("10.0.0.1", json!({"ready": true}))]));
+        let services = AliasServices(name, web_service(&[("10.0.0.1", json!({"ready": true}))]));
         let spec = json!({"defaultBackend": backend_to("alias", json!({"number": port}))});
         let ingress: Ingress =
             serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
         let (key, ingress) = (ObjectKey::new("a", "i"), Arc::new(ingress));
-        let used_services = backends(&key, &ingress, &services).len();
+        let service_count = used_services(&key, &ingress, &services).len();
         let rule = rules(vec![(&key, &ingress)], &services).remove(0);
-        let closed = rule.route.closed.is_some();
+        let closed = rule.route.closed_reason.is_some();
         (
             rule.route.endpoints.join(" "),
             rule.route.protocol,
             closed,
-            used_services,
+            service_count,
         )
     };
     let [http, https] = [Protocol::Http, Protocol::Https];
@@ -246,9 +257,12 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
         route_of("example.com", 8080),
         (text("example.com:8080"), http, false, 1)
     );
-    let inside = (text("10.0.0.1:8080"), http, false, 2);
-    assert_eq!(route_of("web.b.svc.cluster.local", 80), inside);
-    assert_eq!(route_of("web.b.svc", 80), inside);
+    let route_inside_cluster = (text("10.0.0.1:8080"), http, false, 2);
+    assert_eq!(
+        route_of("web.b.svc.cluster.local", 80),
+        route_inside_cluster
+    );
+    assert_eq!(route_of("web.b.svc", 80), route_inside_cluster);
     assert_eq!(route_of("web.b.svc", 81), (text(""), http, true, 2));
     assert_eq!(route_of("127.0.0.1", 6443), (text(""), http, true, 1));
     assert_eq!(route_of("127.0.0.1:80#", 80), (text(""), http, true, 1));
@@ -256,6 +270,7 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
 
 #[test]
 fn authentication_applies_to_every_path_of_an_ingress() {
+    // Returns whether the routes have basic authentication and external authentication, and why they are closed.
     let protection_with = |annotations: &[(&str, &str)]| {
         let nginx = |(name, value): &(&str, &str)| {
             (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))
@@ -264,19 +279,19 @@ fn authentication_applies_to_every_path_of_an_ingress() {
         let backend = backend_to("web", json!({"number": 80}));
         let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": backend}]});
         let spec = json!({"annotations": annotations, "rules": [{"http": paths}], "defaultBackend": backend});
-        let rules = rules_of(&[spec], &web(&[]));
+        let rules = rules_of(&[spec], &web_service(&[]));
         assert!(rules.len() > 1);
-        let found = |rule: &Rule| {
+        let protection_of = |rule: &Rule| {
             let route = &rule.route;
             (
                 route.users.is_some(),
                 route.external_auth.is_some(),
-                route.closed.clone().unwrap_or_default(),
+                route.closed_reason.clone().unwrap_or_default(),
             )
         };
-        let found: BTreeSet<_> = rules.iter().map(found).collect();
-        assert_eq!(found.len(), 1, "{found:?}");
-        found.into_iter().next().unwrap()
+        let protections: BTreeSet<_> = rules.iter().map(protection_of).collect();
+        assert_eq!(protections.len(), 1, "{protections:?}");
+        protections.into_iter().next().unwrap()
     };
     assert_eq!(
         protection_with(&[("auth-secret", "users")]),
@@ -304,14 +319,14 @@ fn a_port_gets_few_endpoints_after_the_limit_for_all_ports_is_reached() {
         .iter()
         .map(|ip| (ip.as_str(), json!({})))
         .collect();
-    let services = web(&endpoints);
+    let services = web_service(&endpoints);
     let spec = json!({"defaultBackend": backend_to("web", json!({"number": 80}))});
     let ingress: Ingress = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
-    for (free, expected, left) in [(130, 100, 30), (30, 30, 0), (0, PORT_ENDPOINTS_MIN, 0)] {
+    for (budget, expected, remaining) in [(130, 100, 30), (30, 30, 0), (0, PORT_ENDPOINTS_MIN, 0)] {
         let mut rules = Rules::new(&services);
-        rules.free_endpoints.set(free);
+        rules.endpoint_budget.set(budget);
         rules.add(&ObjectKey::new("default", "i"), &ingress);
-        assert_eq!(rules.free_endpoints.get(), left);
+        assert_eq!(rules.endpoint_budget.get(), remaining);
         assert_eq!(rules.into_rules()[0].route.endpoints.len(), expected);
     }
 }

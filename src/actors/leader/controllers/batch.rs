@@ -1,8 +1,9 @@
-//! Collects the controllers' writes into batches, and interprets the replies.
+//! Collects the controllers' writes into batches, and interprets the replies. Each batch is sent as one `Submit`
+//! message. A *key* is the namespace and name of an object that a controller reconciles.
 
 use std::time::Duration;
 
-use super::pace::Work;
+use super::pace::KeyWork;
 use crate::actors::protocol::messages::SUBMIT_REQUESTS_MAX;
 use crate::control::Outcome;
 use crate::control::replica_set::failure_condition_patch;
@@ -10,17 +11,17 @@ use crate::resource::{Cache, Reply, Request, Status, Verb};
 
 /// The writes that the reconciliation of one key adds to a `Submit` message.
 pub(super) struct KeyWrites {
-    pub(super) work: Work,
+    pub(super) work: KeyWork,
     /// The number of requests in the `Submit` that belong to this key.
-    pub(super) requests: usize,
+    pub(super) request_count: usize,
     /// Events, each with the index of a request of this key. An Event is written only if its request succeeds.
     pub(super) events: Vec<(usize, Request)>,
     pub(super) requeue_after: Option<Duration>,
-    /// The reconciler asked for more than one submit can carry.
+    /// Whether the controller had more writes than fit into one `Submit`.
     pub(super) is_truncated: bool,
 }
 
-/// The writes of several keys. Invariant: the counts in `keys` add up to the number of `requests`.
+/// The writes of several keys. Invariant: the `request_count`s in `keys` add up to `requests.len()`.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) keys: Vec<KeyWrites>,
@@ -28,11 +29,12 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds the writes of an outcome, truncated to the size limit of one submit.
-    pub(super) fn add(&mut self, work: Work, outcome: Outcome) -> KeyWrites {
+    /// Adds the requests of an outcome, truncated to the size limit of one `Submit`. If these requests are to be sent
+    /// with this batch, the caller must push the returned value onto `keys`.
+    pub(super) fn add(&mut self, work: KeyWork, outcome: Outcome) -> KeyWrites {
         let mut writes = KeyWrites {
             work,
-            requests: 0,
+            request_count: 0,
             events: Vec::new(),
             requeue_after: outcome.requeue_after,
             is_truncated: outcome.is_full(),
@@ -40,43 +42,46 @@ impl Batch {
         for write in outcome.writes.into_iter().take(SUBMIT_REQUESTS_MAX) {
             writes
                 .events
-                .extend(write.event.map(|event| (writes.requests, event)));
-            writes.requests += 1;
+                .extend(write.event.map(|event| (writes.request_count, event)));
+            writes.request_count += 1;
             self.requests.push(write.request);
         }
         writes
     }
 
-    /// Removes and returns the keys whose requests fit into one submit. If the last key does not fit, that key stays
+    /// Removes and returns the keys whose requests fit into one `Submit`. If the last key does not fit, that key stays
     /// in `self` with all its requests.
-    pub(super) fn split_first(&mut self) -> Self {
-        let mut first = std::mem::take(self);
-        if first.requests.len() > SUBMIT_REQUESTS_MAX {
-            let last = first.keys.pop().expect("every request belongs to a key");
-            self.requests = first
+    pub(super) fn take_one_submit(&mut self) -> Self {
+        let mut submit_batch = std::mem::take(self);
+        if submit_batch.requests.len() > SUBMIT_REQUESTS_MAX {
+            let last = submit_batch
+                .keys
+                .pop()
+                .expect("every request belongs to a key");
+            self.requests = submit_batch
                 .requests
-                .split_off(first.requests.len() - last.requests);
+                .split_off(submit_batch.requests.len() - last.request_count);
             self.keys.push(last);
         }
-        first
+        submit_batch
     }
 }
 
 /// Returns the Events to write after these replies. If a write was rejected, also returns a patch that records the
-/// failure as a condition of the owner. Hundreds of writes may be rejected for the same reason, so only the first
-/// rejection is reported.
+/// failure as a condition of the reconciled object, such as a ReplicaSet. Hundreds of writes may be rejected for the
+/// same reason, so only the first rejection is reported.
 pub(super) fn events_of_replies(
     events: Vec<(usize, Request)>,
     replies: &[Result<Reply, Status>],
     cache: &Cache,
     now: jiff::Timestamp,
 ) -> (Vec<Request>, Option<Request>) {
-    let (mut events_to_write, mut condition_patch, mut refusal) = (Vec::new(), None, None);
+    let (mut events_to_write, mut condition_patch, mut rejection) = (Vec::new(), None, None);
     for (index, event) in events {
         match replies.get(index) {
             Some(Ok(_)) => events_to_write.push(event),
-            Some(Err(status)) if refusal.is_none() && is_refusal(status) => {
-                refusal = Some(status);
+            Some(Err(status)) if rejection.is_none() && is_content_rejection(status) => {
+                rejection = Some(status);
                 condition_patch = failure_condition_patch(cache, &event, status, now);
                 events_to_write.extend(failed_event(event, status));
             }
@@ -86,8 +91,9 @@ pub(super) fn events_of_replies(
     (events_to_write, condition_patch)
 }
 
-/// Whether a write was rejected because of its content, rather than its timing.
-fn is_refusal(status: &Status) -> bool {
+/// Whether a write was rejected because of its content. The codes 404 (Not Found), 409 (Conflict) and 429 (Too Many
+/// Requests) depend only on the timing of a write.
+fn is_content_rejection(status: &Status) -> bool {
     (400..500).contains(&status.code) && !matches!(status.code, 404 | 409 | 429)
 }
 

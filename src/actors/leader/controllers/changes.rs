@@ -1,4 +1,5 @@
-//! Maps committed changes to the keys that must be reconciled. Each controller returns the keys that a change affects.
+//! Maps committed changes to the keys that must be reconciled. A *key* is the namespace and name of an object. Each
+//! controller returns the keys that a change affects.
 //!
 //! Changes are processed one after another, with a pause every few milliseconds so that Raft can run. In a large
 //! cluster this happens on another thread ([`MapJob`]), because one pod may have to be compared with the selectors
@@ -7,8 +8,9 @@
 //! Two searches run in small steps, so that they do not delay other changes:
 //!
 //! - The search for the dependents of a deleted owner. An owner may have a hundred thousand dependents.
-//! - The search for *adopters*: the ReplicaSets that may adopt a pod without an owner. This search has the lowest
-//!   priority. In a namespace with ten thousand ReplicaSets, it takes as long as all other work together.
+//! - The search for *adopters*: the ReplicaSets that may adopt an *orphan*, which is a pod without an owner. This
+//!   search has the lowest priority. In a namespace with ten thousand ReplicaSets, it takes as long as all other work
+//!   together.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,29 +21,33 @@ use tokio::time::Instant;
 
 use super::MAPPING_BUDGET;
 use crate::control::{Controller, DEPENDENTS_MAX, WorkQueue};
-use crate::env::workers::contain;
+use crate::env::workers::catch_panic;
 use crate::resource::cache::Change;
 use crate::resource::{Cache, ObjectKey};
 
 /// The queue of each controller, in the order of the controllers.
 type Queues = [WorkQueue<ObjectKey>];
+/// The index of the controller that finds an owner's dependents, and the id of that owner.
+type OwnerEntry = (usize, String);
+/// The index of the controller that may adopt an orphan, and the key of that orphan.
+type OrphanEntry = (usize, ObjectKey);
 
 /// The changes and searches that have not been mapped to keys yet.
 #[derive(Default)]
 pub(super) struct PendingChanges {
-    changes: VecDeque<Arc<Vec<Change>>>,
+    batches: VecDeque<Arc<Vec<Change>>>,
     /// The number of changes in the first batch that are already processed.
     mapped_count: usize,
     /// Whether another thread is processing changes right now.
     is_mapping: bool,
-    /// Owners whose dependents must be reconciled, each with the index of the controller that finds the dependents.
-    owners: WorkQueue<(usize, String)>,
+    /// The owners whose dependents must be reconciled.
+    owners: WorkQueue<OwnerEntry>,
     /// The owner whose dependents are being queued, and the last dependent that was queued.
-    dependents_search: Option<((usize, String), Option<ObjectKey>)>,
-    /// Objects without an owner, each with the index of the controller that may adopt the object.
-    orphans: WorkQueue<(usize, ObjectKey)>,
-    /// The object whose adopters are being searched, and where the search continues.
-    adopters_search: Option<((usize, ObjectKey), Option<ObjectKey>)>,
+    dependents_search: Option<(OwnerEntry, Option<ObjectKey>)>,
+    /// The orphans whose adopters must be found.
+    orphans: WorkQueue<OrphanEntry>,
+    /// The orphan whose adopters are being searched for, and the key after which the search continues.
+    adopters_search: Option<(OrphanEntry, Option<ObjectKey>)>,
 }
 
 /// A batch of changes to map to keys on another thread.
@@ -56,7 +62,7 @@ pub(super) struct MapJob {
 /// The keys that the controllers returned for several changes.
 #[derive(Default)]
 pub(super) struct MappedKeys {
-    /// The number of changes.
+    /// The number of changes that were mapped.
     mapped_count: usize,
     keys: Vec<ControllerKeys>,
 }
@@ -65,6 +71,7 @@ pub(super) struct MappedKeys {
 struct ControllerKeys {
     controller: usize,
     keys: Vec<ObjectKey>,
+    /// The id of an owner whose dependents must be reconciled too.
     owner: Option<String>,
     /// The changed object, if the controller may adopt it.
     orphan: Option<ObjectKey>,
@@ -74,6 +81,7 @@ struct ControllerKeys {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ChangesMapped {
+    /// The host's `leadership` counter when the job began. If the counter has changed, this message is ignored.
     pub(super) leadership: u64,
     pub(super) mapped: MappedKeys,
 }
@@ -87,10 +95,10 @@ fn map_change(
     let keys_of = |index: usize| {
         let controller = &controllers[index];
         // An object that makes a controller panic must not crash one leader after another. The panic is logged.
-        let keys = contain(|| ControllerKeys {
+        let keys = catch_panic(|| ControllerKeys {
             controller: index,
             keys: controller.keys_for(change, cache),
-            owner: controller.owner(change, cache),
+            owner: controller.changed_owner_id(change, cache),
             orphan: controller
                 .may_adopt(change, cache)
                 .then(|| change.key.clone()),
@@ -122,7 +130,8 @@ fn may_allow_writes(change: &Change) -> bool {
 }
 
 impl PendingChanges {
-    /// Adds newly committed changes. Retries keys whose writes were rejected, if these changes may allow the writes.
+    /// Adds newly committed changes. If the limits of a namespace have changed, retries the keys in that namespace
+    /// whose writes failed.
     pub(super) fn add(&mut self, changes: Arc<Vec<Change>>, queues: &mut Queues) {
         let limit_changes = changes.iter().filter(|change| may_allow_writes(change));
         let namespaces: BTreeSet<&str> = limit_changes.map(|c| &*c.key.namespace).collect();
@@ -130,23 +139,23 @@ impl PendingChanges {
             let queues = queues.iter_mut();
             queues.for_each(|queue| queue.retry(|key| namespaces.contains(&*key.namespace)));
         }
-        self.changes.push_back(changes);
+        self.batches.push_back(changes);
     }
 
     /// Whether there is nothing to process right now.
     pub(super) fn is_empty(&self) -> bool {
-        let has_nothing_to_map = self.changes.is_empty() || self.is_mapping;
+        let has_nothing_to_map = self.batches.is_empty() || self.is_mapping;
         has_nothing_to_map && self.owners.is_empty() && self.orphans.is_empty()
     }
 
     /// Returns the batch that contains the next change. That change is at index `mapped_count`.
     fn next_batch(&mut self) -> Option<Arc<Vec<Change>>> {
         while !self.is_mapping {
-            let changes = self.changes.front()?;
+            let changes = self.batches.front()?;
             if self.mapped_count < changes.len() {
                 return Some(changes.clone());
             }
-            self.changes.pop_front();
+            self.batches.pop_front();
             self.mapped_count = 0;
         }
         None
@@ -187,7 +196,7 @@ impl PendingChanges {
     /// Queues the keys that the other thread has found.
     pub(super) fn finish_job(&mut self, mapped: MappedKeys, queues: &mut Queues) {
         self.is_mapping = false;
-        // A count of 0 means that the thread failed. Skip the change, so that it does not cause the same failure again.
+        // A count of 0 means that the thread failed. Skip one change, so that the failure does not repeat.
         self.mapped_count += mapped.mapped_count.max(1);
         self.queue_keys(mapped.keys, queues);
     }
@@ -214,16 +223,17 @@ impl PendingChanges {
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        // If no search is in progress, start the search for the next owner.
-        let next = || Some((self.owners.take(Duration::ZERO)?, None));
-        let Some((owner, last)) = self.dependents_search.take().or_else(next) else {
+        // If no search is in progress, start the search for the next owner. `owners` has no delayed items, so the time
+        // argument does not matter.
+        let new_search = || Some((self.owners.take(Duration::ZERO)?, None));
+        let Some((owner, last)) = self.dependents_search.take().or_else(new_search) else {
             return false;
         };
-        let (index, name) = &owner;
-        let found = contain(|| controllers[*index].dependents(name, cache, last.as_ref()));
+        let (index, id) = &owner;
+        let found = catch_panic(|| controllers[*index].dependents(id, cache, last.as_ref()));
         let found = found.unwrap_or_default();
-        let last = found.last().filter(|_| found.len() >= DEPENDENTS_MAX);
-        match last.cloned() {
+        let resume_after = found.last().filter(|_| found.len() >= DEPENDENTS_MAX);
+        match resume_after.cloned() {
             Some(last) => self.dependents_search = Some((owner.clone(), Some(last))),
             None => self.owners.done(&owner),
         }
@@ -240,20 +250,20 @@ impl PendingChanges {
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        // This queue has no delayed items, so the time argument does not matter.
-        let next = || Some((self.orphans.take(Duration::ZERO)?, None));
-        let Some((object, last)) = self.adopters_search.take().or_else(next) else {
+        // `orphans` has no delayed items, so the time argument does not matter.
+        let new_search = || Some((self.orphans.take(Duration::ZERO)?, None));
+        let Some((orphan, last)) = self.adopters_search.take().or_else(new_search) else {
             return false;
         };
-        let (index, key) = &object;
-        let found = contain(|| controllers[*index].adopters(key, cache, last.as_ref()));
+        let (index, key) = &orphan;
+        let found = catch_panic(|| controllers[*index].adopters(key, cache, last.as_ref()));
         let found = found.unwrap_or_default();
         for key in found.keys {
             queues[*index].add(key);
         }
         match found.last {
-            Some(last) => self.adopters_search = Some((object, Some(last))),
-            None => self.orphans.done(&object),
+            Some(last) => self.adopters_search = Some((orphan, Some(last))),
+            None => self.orphans.done(&orphan),
         }
         true
     }

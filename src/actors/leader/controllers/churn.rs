@@ -1,10 +1,10 @@
-//! Delays owners whose new pods are deleted at once. For example, the template of a ReplicaSet may name a node that is
-//! missing, or that has a taint which the pods do not tolerate. Without a delay, the ReplicaSet would create and lose
-//! hundreds of pods every few milliseconds, forever.
+//! Slows down an owner, such as a ReplicaSet, whose new pods are deleted right after their creation. For example, the
+//! template of a ReplicaSet may name a node that is missing, or that has a taint which the pods do not tolerate.
+//! Without a delay, the ReplicaSet would create and lose hundreds of pods every few milliseconds, forever.
 //!
 //! Only the creation of pods is delayed; all other writes of the controller go through. A pod that lived for a few
 //! seconds may be replaced at once, because thousands of pods must be replaced when machines fail. This module does not
-//! know why a pod was deleted.
+//! know why a pod was deleted, unless its ReplicaSet scaled down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::resource::cache::pods::{is_active, phase};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Verb};
 
-/// A pod that is deleted within this time after its creation counts as lost. An owner whose pods live longer may
-/// always replace them at once.
+/// A pod that is deleted or fails within this time after its creation counts as *lost*. An owner whose pods live longer
+/// may always replace them at once.
 const SHORT_LIVED_AGE: Duration = Duration::from_secs(5);
 /// The first delay. Each later delay is twice as long as the previous one.
 const BACKOFF_INITIAL: Duration = Duration::from_millis(10);
@@ -32,20 +32,22 @@ const OWNER_TTL: Duration = Duration::from_secs(180);
 /// The owners that created pods lately. Times are from the node's monotonic clock.
 #[derive(Default)]
 pub(super) struct PodChurn {
-    /// By the owner's UID.
+    /// The backoff of each owner, by the owner's UID.
     owners: BTreeMap<String, OwnerBackoff>,
     /// Pods that are deleted because their ReplicaSet scales down. They do not count as lost.
     scaled_down_pods: BTreeSet<ObjectKey>,
+    /// When expired entries are removed next.
     next_prune: Duration,
 }
 
 #[derive(Default)]
 struct OwnerBackoff {
-    /// The number of pods that the owner created in its last reconciliation, and the time of that reconciliation.
-    created: usize,
+    /// The number of pods in the last group of pods that the owner created.
+    created_count: usize,
+    /// When the owner created that group.
     created_at: Duration,
-    /// How many of those pods were deleted within [`SHORT_LIVED_AGE`].
-    lost: usize,
+    /// How many pods of that group were lost within [`SHORT_LIVED_AGE`].
+    lost_count: usize,
     /// The number of consecutive times that the owner lost most of its new pods.
     failures: u32,
     /// The owner creates no pods before this time.
@@ -53,14 +55,14 @@ struct OwnerBackoff {
 }
 
 impl OwnerBackoff {
-    /// Whether the owner had to wait, and has created no pods since.
-    fn has_waited(&self) -> bool {
+    /// Whether a delay was set after the owner last created pods. This stays true until the owner creates pods again.
+    fn is_backing_off(&self) -> bool {
         self.blocked_until > self.created_at
     }
 }
 
 impl PodChurn {
-    /// Counts young pods that were deleted between the old cache and the new one.
+    /// Counts the young pods that were deleted or have failed between the old cache and the new cache.
     pub(super) fn count_lost_pods(
         &mut self,
         changes: &[Change],
@@ -85,20 +87,21 @@ impl PodChurn {
             let before = old.get::<Pod>(&change.key);
             let was_active = before.is_none_or(|pod| is_active(pod));
             let is_young = before.is_none_or(|pod| is_young(pod, now));
-            // A Job's pod may have done its work within a second.
+            // A pod that has succeeded is not lost: a Job's pod may finish its work within a second.
             let after = new.get::<Pod>(&change.key);
             let has_succeeded = after.is_some_and(|pod| phase(pod) == "Succeeded");
             let is_lost = !is_active_in(new) && !has_succeeded;
-            if was_active && is_young && is_lost && !backoff.has_waited() {
-                backoff.lost += 1;
+            if was_active && is_young && is_lost && !backoff.is_backing_off() {
+                backoff.lost_count += 1;
             }
         }
     }
 
     /// Removes pod creations from an outcome if most of the owner's previous new pods were deleted at once.
-    pub(super) fn hold_back(&mut self, outcome: &mut Outcome, now: Duration) {
+    pub(super) fn delay_pod_creations(&mut self, outcome: &mut Outcome, now: Duration) {
         self.scaled_down_pods
             .extend(outcome.writes.iter().filter_map(scaled_down_pod));
+        // This yields one item for each new pod. All new pods of one outcome have the same owner.
         let mut owners = outcome.writes.iter().filter_map(owner_of_new_pod);
         let Some(owner) = owners.next() else { return };
         let count = 1 + owners.count();
@@ -118,17 +121,18 @@ impl PodChurn {
                 backoff.created_at.max(backoff.blocked_until) + OWNER_TTL > now
             };
             self.owners.retain(|_, backoff| is_recent(backoff));
-            // Any pods that remain in this set were never deleted.
+            // A pod that is still in this set was never deleted, for example because the request failed.
             self.scaled_down_pods.clear();
         }
     }
 }
 
 impl OwnerBackoff {
-    /// Records that the owner creates `count` pods now, or returns how long it has to wait.
+    /// Records that the owner creates `count` pods now, and returns `None`. If the owner must wait first, returns the
+    /// remaining time instead.
     fn try_create_pods(&mut self, count: usize, now: Duration) -> Option<Duration> {
-        let mostly_lost = self.lost > 0 && 2 * self.lost >= self.created;
-        if mostly_lost && !self.has_waited() {
+        let mostly_lost = self.lost_count > 0 && 2 * self.lost_count >= self.created_count;
+        if mostly_lost && !self.is_backing_off() {
             self.blocked_until =
                 now + (BACKOFF_INITIAL * 2_u32.pow(self.failures)).min(BACKOFF_MAX);
             self.failures = (self.failures + 1).min(FAILURES_COUNTED_MAX);
@@ -137,10 +141,10 @@ impl OwnerBackoff {
         if !wait.is_zero() {
             return Some(wait);
         }
-        if !self.has_waited() && now >= self.created_at + SHORT_LIVED_AGE {
+        if !self.is_backing_off() && now >= self.created_at + SHORT_LIVED_AGE {
             self.failures = 0;
         }
-        (self.created, self.created_at, self.lost) = (count, now, 0);
+        (self.created_count, self.created_at, self.lost_count) = (count, now, 0);
         None
     }
 }
@@ -156,8 +160,8 @@ fn scaled_down_pod(write: &Write) -> Option<ObjectKey> {
 }
 
 fn is_young(pod: &Pod, now: Timestamp) -> bool {
-    let created = pod.metadata.creation_timestamp.as_ref();
-    let age = created.map_or(SignedDuration::ZERO, |time| now.duration_since(time.0));
+    let created_at = pod.metadata.creation_timestamp.as_ref();
+    let age = created_at.map_or(SignedDuration::ZERO, |time| now.duration_since(time.0));
     Duration::try_from(age).unwrap_or_default() < SHORT_LIVED_AGE
 }
 
@@ -183,21 +187,21 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    /// Creates `created` pods and loses `lost` of them, again and again, as fast as the backoff allows. Returns how
-    /// many times pods were created before the time `end`.
+    /// Runs rounds as fast as the backoff allows. Each round creates `created_count` pods, loses `lost_count` of them,
+    /// and takes 5 ms. Returns the number of rounds before the time `end`.
     fn count_rounds(
         backoff: &mut OwnerBackoff,
-        created: usize,
-        lost: usize,
+        created_count: usize,
+        lost_count: usize,
         end: Duration,
     ) -> usize {
         let (mut now, mut rounds) = (backoff.created_at.max(backoff.blocked_until), 0);
         while now < end {
-            if let Some(wait) = backoff.try_create_pods(created, now) {
+            if let Some(wait) = backoff.try_create_pods(created_count, now) {
                 now += wait;
             } else {
                 rounds += 1;
-                backoff.lost += lost;
+                backoff.lost_count += lost_count;
                 now += ms(5);
             }
         }
@@ -208,14 +212,17 @@ mod tests {
     fn an_owner_that_keeps_losing_pods_backs_off() {
         let mut backoff = OwnerBackoff::default();
         let minute = ms(60_000);
-        let attempts = count_rounds(&mut backoff, 100, 100, minute);
-        assert!((12..=14).contains(&attempts), "{attempts}");
+        let rounds = count_rounds(&mut backoff, 100, 100, minute);
+        // Thirteen delays that start at 10 ms and double each time add up to more than a minute.
+        assert!((12..=14).contains(&rounds), "{rounds}");
+        // From now on, each round is followed by the longest delay, which is one minute.
         assert!(count_rounds(&mut backoff, 100, 60, 10 * minute) <= 10);
     }
 
     #[test]
     fn an_owner_that_loses_few_pods_does_not_wait() {
         let mut backoff = OwnerBackoff::default();
+        // Without any delay, 200 rounds fit into one second.
         assert_eq!(count_rounds(&mut backoff, 500, 110, ms(1_000)), 200);
     }
 
@@ -225,9 +232,9 @@ mod tests {
         count_rounds(&mut backoff, 1, 1, ms(60_000));
         let now = backoff.blocked_until.max(backoff.created_at) + ms(100_000);
         assert_eq!(backoff.try_create_pods(1, now), None);
-        backoff.lost = 0;
+        backoff.lost_count = 0;
         assert_eq!(backoff.try_create_pods(1, now + SHORT_LIVED_AGE), None);
-        backoff.lost = 1;
+        backoff.lost_count = 1;
         let soon = now + SHORT_LIVED_AGE + ms(5);
         assert_eq!(backoff.try_create_pods(1, soon), Some(BACKOFF_INITIAL));
     }
@@ -235,7 +242,7 @@ mod tests {
     /// If succeeded pods counted as lost, a Job with short tasks would be delayed more after each task.
     #[test]
     fn a_succeeded_pod_is_not_counted_as_lost_but_a_failed_pod_is() {
-        for (phase, lost) in [("Succeeded", 0), ("Failed", 1)] {
+        for (phase, lost_count) in [("Succeeded", 0), ("Failed", 1)] {
             let mut world = World::new();
             let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "u", "controller": true});
             let metadata = json!({"name": "a", "namespace": "default", "ownerReferences": [owner]});
@@ -260,7 +267,7 @@ mod tests {
             let mut churn = PodChurn::default();
             churn.owners.insert("u".into(), OwnerBackoff::default());
             churn.count_lost_pods(std::slice::from_ref(&change), &old, &world.cache, world.now);
-            assert_eq!(churn.owners["u"].lost, lost, "{phase}");
+            assert_eq!(churn.owners["u"].lost_count, lost_count, "{phase}");
         }
     }
 
@@ -299,11 +306,11 @@ mod tests {
                     request,
                     event: None,
                 });
-                churn.hold_back(&mut outcome, Duration::ZERO);
+                churn.delay_pod_creations(&mut outcome, Duration::ZERO);
             }
             let changes = std::slice::from_ref(&change);
             churn.count_lost_pods(changes, &old, &world.cache, world.now);
-            assert_eq!(churn.owners["u"].lost, usize::from(!is_scaled_down));
+            assert_eq!(churn.owners["u"].lost_count, usize::from(!is_scaled_down));
         }
     }
 }

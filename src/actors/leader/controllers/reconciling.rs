@@ -1,9 +1,9 @@
-//! Reconciles keys outside of Raft's thread.
+//! Reconciles keys (namespaces and names of objects) outside of Raft's thread. The keys of one job are a *round*.
 //!
 //! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. If Raft's thread were blocked for
 //! seconds, the leader would lose its leadership. The next leader would then be blocked by the same key.
 //!
-//! This holds in a small cluster too, because a few large objects can make one key just as slow.
+//! A small cluster uses another thread too, because a few large objects can make one key just as slow.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use rand::rngs::StdRng;
 use tokio::time::Instant;
 
 use crate::control::{Controller, Outcome};
-use crate::env::workers::contain;
+use crate::env::workers::catch_panic;
 use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
 const ROUND_BUDGET: Duration = Duration::from_millis(5);
-/// The cost of finding the keys that a change affects, for each object in the cache. The unit is the time needed to
-/// parse one byte.
+/// Finding the keys that a change affects takes some time for each object in the cache. That time is about the time
+/// needed to parse this many bytes.
 pub(super) const BYTES_PER_OBJECT: usize = 16;
 
 /// A round: several keys that are reconciled one after another in one job.
@@ -30,12 +30,15 @@ pub(super) struct Round {
     pub(super) cache: Cache,
     /// The keys, each with the index of its controller.
     pub(super) keys: VecDeque<(usize, ObjectKey)>,
+    /// The wall-clock time at which the round was started.
     pub(super) wall: jiff::Timestamp,
+    /// The seed for the controllers' random numbers.
     pub(super) seed: u64,
 }
 
 /// The result of reconciling a key.
 pub(super) struct Reconciled {
+    /// The index of the controller.
     pub(super) controller: usize,
     pub(super) key: ObjectKey,
     pub(super) outcome: Result<Outcome, String>,
@@ -47,14 +50,16 @@ pub(super) struct Reconciled {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct RoundEnded {
+    /// The host's `leadership` counter when the round began. If the counter has changed, this message is ignored.
     pub(super) leadership: u64,
     pub(super) done: Vec<Reconciled>,
     /// Keys that did not fit into the time budget.
     pub(super) leftover_keys: VecDeque<(usize, ObjectKey)>,
 }
 
-/// Estimates the cost of scanning a cache, for [`Workers::run`](crate::env::workers::Workers::run).
-pub(super) fn work_bytes(cache: &Cache) -> usize {
+/// Estimates the cost of scanning a cache, as a number of bytes to parse. This unit is used by
+/// [`WorkerThreads::run`](crate::env::workers::WorkerThreads::run).
+pub(super) fn scan_cost_bytes(cache: &Cache) -> usize {
     cache.len() * BYTES_PER_OBJECT
 }
 
@@ -69,7 +74,7 @@ impl Round {
             let reconciler = &self.controllers[controller];
             // An object that makes its controller panic must not crash one leader after another.
             let outcome =
-                contain(|| reconciler.reconcile(&self.cache, &key, self.wall, &mut entropy))
+                catch_panic(|| reconciler.reconcile(&self.cache, &key, self.wall, &mut entropy))
                     .map_err(|error| error.to_string())
                     .and_then(|outcome| outcome.map_err(|error| error.to_string()));
             done.push(Reconciled {

@@ -11,31 +11,34 @@ use serde_json::{Value, json};
 
 use super::ControllerHost;
 use super::reconciling::BYTES_PER_OBJECT;
-use crate::actors::test_leader::Handle;
+use crate::actors::test_leader::LeaderHandle;
 use crate::control::{
     Bootstrap, Controller, DEPENDENTS_MAX, Outcome, ReconcileError, ReplicaSets,
     ReplicationControllers, controllers,
 };
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
-use crate::env::workers::{LONG_BYTES_MIN, Workers};
+use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::cache::Change;
 use crate::resource::{Cache, ObjectKey};
 
-fn host(leader: &Handle, controllers: Vec<Box<dyn Controller>>) -> Addr<ControllerHost> {
+fn start_host(
+    leader: &LeaderHandle,
+    controllers: Vec<Box<dyn Controller>>,
+) -> Addr<ControllerHost> {
     new_host(leader, controllers).start()
 }
 
-fn new_host(leader: &Handle, controllers: Vec<Box<dyn Controller>>) -> ControllerHost {
+fn new_host(leader: &LeaderHandle, controllers: Vec<Box<dyn Controller>>) -> ControllerHost {
     let submit = leader.0.clone().recipient();
-    let clock = Rc::new(LeadersClock(SystemClock::new()));
+    let clock = Rc::new(FixedDateClock(SystemClock::new()));
     ControllerHost::new(controllers, submit, clock, Entropy::from_seed(1))
 }
 
 /// A clock whose monotonic time is real. Its wall time is the fixed date that the test leader writes into objects.
-struct LeadersClock(SystemClock);
+struct FixedDateClock(SystemClock);
 
-impl Clock for LeadersClock {
+impl Clock for FixedDateClock {
     fn now(&self) -> Duration {
         self.0.now()
     }
@@ -53,8 +56,8 @@ fn replica_set_controller() -> Vec<Box<dyn Controller>> {
     vec![Box::new(ReplicaSets)]
 }
 
-async fn leader_with_replica_set() -> Handle {
-    let leader = Handle::start();
+async fn leader_with_replica_set() -> LeaderHandle {
+    let leader = LeaderHandle::start();
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
@@ -77,7 +80,9 @@ async fn leader_with_replica_set() -> Handle {
 #[actix::test]
 async fn a_new_leader_reconciles_existing_objects_and_writes_events() {
     let leader = leader_with_replica_set().await;
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader
         .wait_for("events/", 3, |e| e["reason"] == "SuccessfulCreate")
@@ -85,20 +90,23 @@ async fn a_new_leader_reconciles_existing_objects_and_writes_events() {
     leader
         .wait_for("replicasets.apps/", 1, |set| set["status"]["replicas"] == 3)
         .await;
-    assert_eq!(leader.creates("pods").await, 3);
+    assert_eq!(leader.create_count("pods").await, 3);
 }
 
 #[actix::test]
 async fn a_key_waits_until_the_cache_shows_its_own_writes() {
     let leader = leader_with_replica_set().await;
     leader.withhold_changes(true).await;
-    // Creating the second pod fails, so the key is due for a retry while the cache still lacks the other two pods.
+    // The leader refuses the second request, so one pod is not created. The ReplicaSet is then due for a retry while
+    // the cache still lacks the other two pods.
     leader.refuse(vec![false, true]).await;
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
     leader.wait_for("pods/", 2, |_| true).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(
-        leader.creates("pods").await,
+        leader.create_count("pods").await,
         3,
         "the controller should wait until the cache contains the pods that it created"
     );
@@ -107,14 +115,17 @@ async fn a_key_waits_until_the_cache_shows_its_own_writes() {
     leader
         .wait_for("replicasets.apps/", 1, |set| set["status"]["replicas"] == 3)
         .await;
-    assert_eq!(leader.creates("pods").await, 4);
+    assert_eq!(leader.create_count("pods").await, 4);
 }
 
 #[actix::test]
-async fn refused_writes_are_retried_without_events() {
+async fn refused_writes_are_retried_and_only_successful_writes_cause_events() {
     let leader = leader_with_replica_set().await;
+    // The leader refuses the first eight requests.
     leader.refuse(vec![true; 8]).await;
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader.wait_for("events/", 3, |_| true).await;
     assert_eq!(leader.objects("pods/").await.len(), 3);
@@ -122,7 +133,7 @@ async fn refused_writes_are_retried_without_events() {
 
 #[actix::test]
 async fn an_event_says_why_a_pod_cannot_be_created() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
@@ -134,7 +145,9 @@ async fn an_event_says_why_a_pod_cannot_be_created() {
     let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
     let set = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec});
     leader.create("replicasets.apps", set).await;
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
     // Each attempt may write an Event.
     let is_failure = |event: &Value| event["reason"] == "FailedCreate";
     let events = leader
@@ -145,30 +158,31 @@ async fn an_event_says_why_a_pod_cannot_be_created() {
     assert_eq!(events[0]["type"], "Warning");
 }
 
+/// A ReplicationController has the condition `ReplicaFailure` while a quota prevents it from creating its pods.
 #[actix::test]
 async fn rc_quota_failure() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     let object = |meta: Value, spec: Value| json!({"metadata": meta, "spec": spec});
-    let named = |name: &str| json!({"name": name, "namespace": "default"});
+    let metadata_of = |name: &str| json!({"name": name, "namespace": "default"});
     leader
         .create("namespaces", object(json!({"name": "default"}), json!({})))
         .await;
     let hard = json!({"hard": {"pods": "2"}});
     leader
-        .create("resourcequotas", object(named("q"), hard))
+        .create("resourcequotas", object(metadata_of("q"), hard))
         .await;
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i:1"}]}});
     let spec = json!({"replicas": 3, "selector": {"a": "b"}, "template": template});
     leader
-        .create("replicationcontrollers", object(named("rc"), spec))
+        .create("replicationcontrollers", object(metadata_of("rc"), spec))
         .await;
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(ReplicationControllers)];
-    leader.lead(&host(&leader, controllers)).await;
+    leader.connect(&start_host(&leader, controllers)).await;
     let has_failure = |rc: &Value| rc["status"]["conditions"][0]["type"] == "ReplicaFailure";
-    let failing = leader
+    let failing_rcs = leader
         .wait_for("replicationcontrollers/", 1, has_failure)
         .await;
-    let condition = &failing[0]["status"]["conditions"][0];
+    let condition = &failing_rcs[0]["status"]["conditions"][0];
     let message = condition["message"].as_str().unwrap();
     assert!(
         message.ends_with("exceeded quota: q, requested: pods=1, used: pods=2, limited: pods=2"),
@@ -206,10 +220,12 @@ async fn rc_quota_failure() {
 }
 
 #[actix::test]
-async fn answers_from_an_earlier_leadership_are_dropped() {
+async fn replies_from_an_earlier_leadership_are_dropped() {
     let leader = leader_with_replica_set().await;
     leader.hold_replies(true).await;
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader.re_elect().await;
     // The replies to the first leadership's writes arrive in the second one.
@@ -217,7 +233,7 @@ async fn answers_from_an_earlier_leadership_are_dropped() {
     leader
         .wait_for("replicasets.apps/", 1, |set| set["status"]["replicas"] == 3)
         .await;
-    assert_eq!(leader.creates("pods").await, 3);
+    assert_eq!(leader.create_count("pods").await, 3);
     assert!(
         leader.objects("events/").await.is_empty(),
         "stale replies should cause no Events"
@@ -226,9 +242,9 @@ async fn answers_from_an_earlier_leadership_are_dropped() {
 
 #[actix::test]
 async fn the_controllers_create_the_default_namespaces_and_service_accounts() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     leader
-        .lead(&host(&leader, controllers(Bootstrap::default())))
+        .connect(&start_host(&leader, controllers(Bootstrap::default())))
         .await;
     leader.wait_for("namespaces/", 4, |_| true).await;
     leader.wait_for("serviceaccounts/", 4, |_| true).await;
@@ -252,17 +268,21 @@ async fn writes_beyond_the_limit_of_one_submit_are_split_into_several_submits() 
             )
             .await;
     }
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
+    // Three ReplicaSets have 450 pods each, and `web` has 3.
     leader.wait_for("pods/", 1_353, |_| true).await;
-    assert_eq!(leader.creates("pods").await, 1_353);
+    assert_eq!(leader.create_count("pods").await, 1_353);
 }
 
-/// One sweep deletes only a part of these Events. The remaining sweeps must follow at once, not at the usual interval.
+/// The host deletes expired Events in periodic sweeps, and one sweep deletes only a part of these 2,500 Events. The
+/// remaining sweeps must follow at once, not at the usual interval.
 #[actix::test]
 async fn expired_events_are_deleted_without_delay() {
     let leader = leader_with_replica_set().await;
-    for at in 0..2_500 {
-        let metadata = json!({"name": format!("e{at}"), "namespace": "default"});
+    for index in 0..2_500 {
+        let metadata = json!({"name": format!("e{index}"), "namespace": "default"});
         let involved_object = json!({"kind": "Pod", "name": "p", "namespace": "default"});
         let event = json!({
             "metadata": metadata, "involvedObject": involved_object, "lastTimestamp": "2020-01-01T00:00:00Z",
@@ -270,7 +290,7 @@ async fn expired_events_are_deleted_without_delay() {
         leader.create("events", event).await;
     }
     assert_eq!(leader.objects("events/").await.len(), 2_500);
-    leader.lead(&host(&leader, Vec::new())).await;
+    leader.connect(&start_host(&leader, Vec::new())).await;
     leader.wait_for("events/", 0, |_| true).await;
 }
 
@@ -292,11 +312,11 @@ async fn pods_that_are_deleted_at_once_are_recreated_with_backoff() {
         )
         .await;
     leader
-        .lead(&host(&leader, controllers(Bootstrap::default())))
+        .connect(&start_host(&leader, controllers(Bootstrap::default())))
         .await;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let created = leader.creates("pods").await;
-    // Eight waits that start at 10 ms and double each time add up to 2.5 s.
+    let created = leader.create_count("pods").await;
+    // Eight delays that start at 10 ms and double each time add up to 2.5 s. So about nine times 100 pods are created.
     assert!(
         (300..=1_100).contains(&created),
         "{created} pods were created"
@@ -306,7 +326,9 @@ async fn pods_that_are_deleted_at_once_are_recreated_with_backoff() {
 #[actix::test]
 async fn a_pod_without_an_owner_is_adopted() {
     let leader = leader_with_replica_set().await;
-    leader.lead(&host(&leader, replica_set_controller())).await;
+    leader
+        .connect(&start_host(&leader, replica_set_controller()))
+        .await;
     leader.wait_for("pods/", 3, |_| true).await;
     let metadata = json!({"name": "free", "namespace": "default", "labels": {"app": "web"}});
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
@@ -317,28 +339,31 @@ async fn a_pod_without_an_owner_is_adopted() {
     leader.wait_for("pods/", 3, |_| true).await;
 }
 
-/// There are more dependents than one search step finds. The ConfigMap `zz` has an owner that never existed. When `zz`
-/// is gone, the leader has finished checking all objects. After that, only deleting `owner` can trigger more work.
+/// There are more dependents than one search step finds. The ConfigMap `zz` has an owner that never existed. Its name
+/// sorts last, so when `zz` is gone, the leader has finished checking all objects. After that, only deleting `owner`
+/// can trigger more work.
 #[actix::test]
 async fn many_dependents_are_deleted_with_their_owner() {
     let leader = leader_with_replica_set().await;
-    let map = |name: String, owner: Option<&Value>| {
+    let config_map = |name: String, owner_uid: Option<&Value>| {
         let reference =
             |uid| json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid});
-        let owners: Vec<_> = owner.map(reference).into_iter().collect();
+        let owners: Vec<_> = owner_uid.map(reference).into_iter().collect();
         json!({"metadata": {"name": name, "namespace": "default", "ownerReferences": owners}})
     };
-    leader.create("configmaps", map("owner".into(), None)).await;
+    leader
+        .create("configmaps", config_map("owner".into(), None))
+        .await;
     let uid = leader.objects("configmaps/").await[0]["metadata"]["uid"].clone();
     let count = 2 * DEPENDENTS_MAX + 1;
-    for at in 0..count {
-        let dependent = map(format!("owner-{at}"), Some(&uid));
+    for index in 0..count {
+        let dependent = config_map(format!("owner-{index}"), Some(&uid));
         leader.create("configmaps", dependent).await;
     }
-    let last = map("zz".into(), Some(&json!("never")));
+    let last = config_map("zz".into(), Some(&json!("never")));
     leader.create("configmaps", last).await;
     leader
-        .lead(&host(&leader, controllers(Bootstrap::default())))
+        .connect(&start_host(&leader, controllers(Bootstrap::default())))
         .await;
     let is_owner_or_dependent = |map: &Value| {
         map["metadata"]["name"]
@@ -357,7 +382,8 @@ async fn many_dependents_are_deleted_with_their_owner() {
         .await;
 }
 
-/// A controller that records on which threads it is called. It reconciles only the keys of a new leader.
+/// A controller that records on which threads it is called. It maps no change to a key, so it reconciles only the
+/// Leases that exist when the leadership begins.
 #[derive(Clone, Default)]
 struct ThreadRecorder(Arc<Mutex<Vec<ThreadId>>>);
 
@@ -390,7 +416,7 @@ impl Controller for ThreadRecorder {
 /// Regression test: the first slow key of a small cluster was reconciled on Raft's thread.
 #[actix::test]
 async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
@@ -398,8 +424,8 @@ async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
     leader.create("leases.coordination.k8s.io", lease).await;
     let recorder = ThreadRecorder::default();
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
-    let host = new_host(&leader, controllers).with_workers(Workers::with_threads());
-    leader.lead(&host.start()).await;
+    let host = new_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
+    leader.connect(&host.start()).await;
     while recorder.0.lock().unwrap().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -409,18 +435,18 @@ async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
 /// Regression test: with 3,000 Services of a hundred labels each, mapping one pod to keys blocked Raft for a second.
 #[actix::test]
 async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
-    let leader = Handle::start();
-    let map = |name| json!({"metadata": {"name": name, "namespace": "default"}});
+    let leader = LeaderHandle::start();
+    let config_map = |name| json!({"metadata": {"name": name, "namespace": "default"}});
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
     let recorder = ThreadRecorder::default();
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
-    let host = new_host(&leader, controllers).with_workers(Workers::with_threads());
-    leader.lead(&host.start()).await;
+    let host = new_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
+    leader.connect(&host.start()).await;
     let mapping_thread = async |name: String| {
         recorder.0.lock().unwrap().clear();
-        leader.create("configmaps", map(name)).await;
+        leader.create("configmaps", config_map(name)).await;
         loop {
             if let Some(id) = recorder.0.lock().unwrap().last() {
                 return *id;
@@ -432,8 +458,11 @@ async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
         mapping_thread("first".to_owned()).await,
         thread::current().id()
     );
-    for at in 0..LONG_BYTES_MIN / BYTES_PER_OBJECT {
-        leader.create("configmaps", map(format!("m{at}"))).await;
+    // With this many objects, the cluster counts as large.
+    for index in 0..LONG_BYTES_MIN / BYTES_PER_OBJECT {
+        leader
+            .create("configmaps", config_map(format!("m{index}")))
+            .await;
     }
     assert_ne!(
         mapping_thread("last".to_owned()).await,

@@ -1,8 +1,8 @@
 //! Submits the controllers' writes. Writes that are made on behalf of a user go through the admission webhooks.
 //!
 //! A pod that a ReplicaSet creates is admitted as if the user had created it. Only that ReplicaSet waits for the
-//! webhooks; all other keys are written meanwhile. Status updates and Events skip admission, because no user requested
-//! them.
+//! webhooks; the writes for all other keys (reconciled objects) are submitted meanwhile. Status updates and Events skip
+//! admission, because no user requested them.
 
 use std::mem::{Discriminant, discriminant};
 
@@ -23,31 +23,32 @@ use crate::resource::{Reply, Request, ResourceName, Status, Verb};
 use crate::store::View;
 
 /// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
-const ADMITTING_KEYS_MAX: usize = 256;
+const BACKLOG_KEYS_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
 const CONCURRENT_WRITES_MAX: usize = 8;
 
-/// The memory for all writes that wait for webhooks, in bytes. One key may add 16 MiB, and may wait for minutes.
-const ADMITTING_BYTES_MAX: usize = 64 << 20;
-/// Each key may use this many bytes beyond [`ADMITTING_BYTES_MAX`], so that a slow webhook does not stop other keys.
-const KEY_BYTES_MIN: usize = ADMITTING_BYTES_MAX / ADMITTING_KEYS_MAX;
+/// The memory limit for all writes that wait for webhooks. The writes of one key may take 16 MiB and wait for minutes.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// Each key may use this many bytes even if [`BACKLOG_BYTES_MAX`] is reached, so that a slow webhook does not stop
+/// other keys.
+const KEY_BYTES_MIN: usize = BACKLOG_BYTES_MAX / BACKLOG_KEYS_MAX;
 
 /// Counts the writes that wait for webhooks.
 #[derive(Default)]
-pub(super) struct Admitting {
+pub(super) struct AdmissionBacklog {
     keys: usize,
     bytes: usize,
 }
 
-impl Admitting {
-    /// Counts the first writes of a key that fit into the limits, and drops the others. Returns the bytes that were
-    /// counted, or `None` if no write fits.
+impl AdmissionBacklog {
+    /// Adds as many requests of one key as fit into the limits, and removes the others from `requests`. Returns the
+    /// size of the added requests in bytes, or `None` if no request fits.
     fn add(&mut self, requests: &mut Vec<Request>) -> Option<usize> {
-        if self.keys >= ADMITTING_KEYS_MAX {
+        if self.keys >= BACKLOG_KEYS_MAX {
             return None;
         }
-        let free_bytes = ADMITTING_BYTES_MAX.saturating_sub(self.bytes);
+        let free_bytes = BACKLOG_BYTES_MAX.saturating_sub(self.bytes);
         let (mut count, mut bytes) = (0, 0);
         for request in &*requests {
             let request_bytes = match &request.verb {
@@ -99,19 +100,19 @@ struct Submitted {
 struct Admitted {
     leadership: u64,
     writes: KeyWrites,
-    /// The result of [`Admitting::add`] for these writes.
+    /// The result of [`AdmissionBacklog::add`] for these writes.
     bytes: usize,
     replies: Vec<Result<Reply, Status>>,
 }
 
 impl AdmissionClient {
     /// Returns a view of the store if a webhook applies to any of these writes.
-    fn view_if_needed(&self, requests: &[Request], needs: &mut Needs) -> Option<View> {
+    fn view_if_needed(&self, requests: &[Request], lookup: &mut WebhookLookup) -> Option<View> {
         let cluster_view = self.cluster_view.borrow();
         let view = &cluster_view.as_ref()?.view;
         let is_needed = requests
             .iter()
-            .any(|request| needs.admission(view, request));
+            .any(|request| lookup.needs_admission(view, request));
         is_needed.then(|| view.clone())
     }
 
@@ -122,18 +123,19 @@ impl AdmissionClient {
         requests: Vec<Request>,
         submit: Recipient<Submit>,
     ) -> Vec<Result<Reply, Status>> {
-        let (all, mut needs) = (requests.into_iter().enumerate(), Needs::default());
+        let (indexed, mut lookup) = (requests.into_iter().enumerate(), WebhookLookup::default());
         let (with_webhooks, direct): (Vec<_>, Vec<_>) =
-            all.partition(|(_, request)| needs.admission(&view, request));
+            indexed.partition(|(_, request)| lookup.needs_admission(&view, request));
         let (positions, direct): (Vec<usize>, Vec<Request>) = direct.into_iter().unzip();
         let mut replies = Vec::new();
         if !direct.is_empty() {
             let count = direct.len();
-            let written = submit.send(Submit(direct)).await;
-            let written = written.unwrap_or_else(|_| vec![Err(stopping()); count]);
-            replies.extend(positions.into_iter().zip(written));
+            let direct_replies = submit.send(Submit(direct)).await;
+            let direct_replies = direct_replies.unwrap_or_else(|_| vec![Err(stopping()); count]);
+            replies.extend(positions.into_iter().zip(direct_replies));
         }
         let with_webhooks = stream::iter(with_webhooks).map(async |(index, request)| {
+            // The closure would acquire a permit for the write. Controllers need none.
             let reply = self.admission.write(request, async || Ok(())).await;
             (index, reply)
         });
@@ -147,25 +149,36 @@ impl AdmissionClient {
     }
 }
 
-/// Remembers which resources and verbs need admission, while the view does not change. One round may have thousands of
-/// writes, and a cluster may have thousands of webhooks.
+/// Remembers which resources and verbs need admission, for one view of the store. This saves time, because one round of
+/// reconciliations may have thousands of writes, and a cluster may have thousands of webhooks.
 #[derive(Default)]
-struct Needs(Vec<(ResourceName, Discriminant<Verb>, bool)>);
+struct WebhookLookup(Vec<LookupResult>);
 
-impl Needs {
+struct LookupResult {
+    resource: ResourceName,
+    verb: Discriminant<Verb>,
+    needs_admission: bool,
+}
+
+impl WebhookLookup {
     /// Whether a controller's write needs admission.
-    fn admission(&mut self, view: &View, request: &Request) -> bool {
+    fn needs_admission(&mut self, view: &View, request: &Request) -> bool {
         if request.subresource.is_some() {
             return false;
         }
         let verb = discriminant(&request.verb);
-        let mut known = self.0.iter();
-        if let Some(found) = known.find(|one| one.0 == request.resource && one.1 == verb) {
-            return found.2;
+        let is_match =
+            |result: &&LookupResult| result.resource == request.resource && result.verb == verb;
+        if let Some(cached) = self.0.iter().find(is_match) {
+            return cached.needs_admission;
         }
-        let is_needed = may_need_webhooks(view, request);
-        self.0.push((request.resource.clone(), verb, is_needed));
-        is_needed
+        let needs_admission = may_need_webhooks(view, request);
+        self.0.push(LookupResult {
+            resource: request.resource.clone(),
+            verb,
+            needs_admission,
+        });
+        needs_admission
     }
 }
 
@@ -184,34 +197,34 @@ impl ControllerHost {
         Self { admission, ..self }
     }
 
-    /// Submits the writes of one key if a webhook applies to them. Otherwise returns the writes to the caller.
-    fn admit(
+    /// If a webhook applies to the writes of one key, takes their requests from the end of `batch` and sends them
+    /// through admission. Otherwise returns the writes to the caller.
+    fn admit_if_needed(
         &mut self,
         mut writes: KeyWrites,
         batch: &mut Batch,
-        needs: &mut Needs,
+        lookup: &mut WebhookLookup,
         ctx: &mut Context<Self>,
     ) -> Option<KeyWrites> {
-        let start = batch.requests.len() - writes.requests;
+        let start = batch.requests.len() - writes.request_count;
         let client_and_view = self.admission.as_ref().and_then(|client| {
-            let view = client.view_if_needed(&batch.requests[start..], needs)?;
+            let view = client.view_if_needed(&batch.requests[start..], lookup)?;
             Some((client.clone(), view))
         });
         let (Some((client, view)), Some(leading)) = (client_and_view, &mut self.leading) else {
             return Some(writes);
         };
         let mut requests = batch.requests.split_off(start);
-        let Some(bytes) = leading.admitting.add(&mut requests) else {
-            let (now, queue) = (
-                self.clock.now(),
-                &mut leading.queues[writes.work.controller],
-            );
+        let Some(bytes) = leading.admission_backlog.add(&mut requests) else {
+            // Too many writes wait for webhooks already. Drop these writes, and reconcile the key again later.
+            let now = self.clock.now();
+            let queue = &mut leading.queues[writes.work.controller];
             queue.add_at(writes.work.key.clone(), now + RETRY_DELAY);
-            leading.finish(writes.work, now);
+            leading.release_key(writes.work, now);
             return None;
         };
-        writes.is_truncated |= requests.len() < writes.requests;
-        writes.requests = requests.len();
+        writes.is_truncated |= requests.len() < writes.request_count;
+        writes.request_count = requests.len();
         let (leadership, me, submit) = (self.leadership, ctx.address(), self.submit.clone());
         let write = async move {
             let replies = client.write(view, requests, submit).await;
@@ -226,14 +239,14 @@ impl ControllerHost {
         None
     }
 
-    fn send(&mut self, batch: Batch, ctx: &mut Context<Self>) {
+    fn submit_batch(&mut self, batch: Batch, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
         };
         if batch.keys.is_empty() {
             return;
         }
-        leading.in_flight += 1;
+        leading.submits_in_flight += 1;
         let answer = self.submit.send(Submit(batch.requests));
         let (leadership, keys, me) = (self.leadership, batch.keys, ctx.address());
         let wait = async move {
@@ -253,26 +266,26 @@ impl Handler<RoundEnded> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: RoundEnded, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_of(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
         leading.reconciling = false;
         leading.leftover_keys = message.leftover_keys;
-        let (mut batch, mut needs) = (Batch::default(), Needs::default());
+        let (mut batch, mut lookup) = (Batch::default(), WebhookLookup::default());
         for reconciled in message.done {
             let Some(writes) = self.on_reconciled(reconciled, &mut batch) else {
                 continue;
             };
-            let Some(writes) = self.admit(writes, &mut batch, &mut needs, ctx) else {
+            let Some(writes) = self.admit_if_needed(writes, &mut batch, &mut lookup, ctx) else {
                 continue;
             };
             batch.keys.push(writes);
             if batch.requests.len() >= SUBMIT_REQUESTS_MAX {
-                self.send(batch.split_first(), ctx);
+                self.submit_batch(batch.take_one_submit(), ctx);
             }
         }
-        self.send(batch, ctx);
-        self.turn(ctx);
+        self.submit_batch(batch, ctx);
+        self.advance(ctx);
     }
 }
 
@@ -280,18 +293,18 @@ impl Handler<Submitted> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: Submitted, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_of(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
-        leading.in_flight -= 1;
+        leading.submits_in_flight -= 1;
         let now = self.clock.now();
         let mut replies = message.replies.as_slice();
         for writes in message.keys {
-            let (key_replies, rest) = replies.split_at(writes.requests.min(replies.len()));
+            let (key_replies, rest) = replies.split_at(writes.request_count.min(replies.len()));
             replies = rest;
             self.on_replies(writes, key_replies, now);
         }
-        self.turn(ctx);
+        self.advance(ctx);
     }
 }
 
@@ -299,13 +312,13 @@ impl Handler<Admitted> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: Admitted, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_of(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
-        leading.admitting.remove(message.bytes);
+        leading.admission_backlog.remove(message.bytes);
         let now = self.clock.now();
         self.on_replies(message.writes, &message.replies, now);
-        self.turn(ctx);
+        self.advance(ctx);
     }
 }
 
@@ -320,19 +333,20 @@ mod tests {
     fn the_writes_that_wait_for_webhooks_take_limited_memory() {
         let (writer, pods) = (Writer { user: "u" }, ResourceName::new("", "v1", "pods"));
         let request = writer.create(pods, "default", json!("x".repeat(100_000)));
-        let (mut admitting, mut counts) = (Admitting::default(), Vec::new());
+        let (mut admission_backlog, mut counts) = (AdmissionBacklog::default(), Vec::new());
         for _ in 0..10 {
             let mut requests = vec![request.clone(); 160];
-            admitting.add(&mut requests).unwrap();
+            admission_backlog.add(&mut requests).unwrap();
             counts.push(requests.len());
         }
+        // The first key adds all its requests. The last key adds only the two that fit into `KEY_BYTES_MIN`.
         assert_eq!((counts[0], counts[9]), (160, 2));
-        assert!(admitting.bytes < 2 * ADMITTING_BYTES_MAX);
+        assert!(admission_backlog.bytes < 2 * BACKLOG_BYTES_MAX);
     }
 
     #[test]
     fn webhooks_are_searched_once_for_each_resource_and_verb() {
-        let (mut needs, view) = (Needs::default(), View::default());
+        let (mut lookup, view) = (WebhookLookup::default(), View::default());
         for verb in [Verb::Create, Verb::Update, Verb::Create] {
             let request = Request {
                 resource: ResourceName::new("", "v1", "pods"),
@@ -344,8 +358,8 @@ mod tests {
                 user: String::new(),
                 groups: Vec::new(),
             };
-            assert!(!needs.admission(&view, &request));
+            assert!(!lookup.needs_admission(&view, &request));
         }
-        assert_eq!(needs.0.len(), 2);
+        assert_eq!(lookup.0.len(), 2);
     }
 }

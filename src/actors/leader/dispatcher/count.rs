@@ -10,59 +10,61 @@ use crate::resource::cache::PodSummary;
 use crate::resource::cache::nodes::is_ready;
 use crate::resource::{Cache, ObjectKey};
 
-/// How often a batch of pods is counted. With more than [`PODS_PER_TURN_MAX`] pods, a count needs several batches.
+/// How often a batch of pods is counted. With more than [`PODS_PER_BATCH_MAX`] pods, a count needs several batches.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of pods in one batch. Counting them takes about a millisecond.
-const PODS_PER_TURN_MAX: usize = 10_000;
+const PODS_PER_BATCH_MAX: usize = 10_000;
 const PHASES: [&str; 5] = ["pending", "running", "succeeded", "failed", "unknown"];
 
 /// A count in progress.
 #[derive(Default)]
-pub(super) struct Counting {
+pub(super) struct PodCounter {
     /// The last pod that was counted.
     last: Option<ObjectKey>,
-    pods: BTreeMap<&'static str, i64>,
+    pods_by_phase: BTreeMap<&'static str, i64>,
 }
 
 impl Dispatcher {
     /// Continues the count, and updates the metrics once every pod has been counted.
-    pub(super) fn count(&mut self) {
+    pub(super) fn count_batch(&mut self) {
         let Some(leading) = &self.leading else {
-            self.counting = Counting::default();
+            self.pod_counter = PodCounter::default();
             return;
         };
         let nodes = leading.cache.list::<Node>();
-        let (ready_nodes, not_ready): (Vec<_>, Vec<_>) =
+        let (ready_nodes, unready_nodes): (Vec<_>, Vec<_>) =
             nodes.partition(|(_, node)| is_ready(node));
         let ready_names = ready_nodes
             .iter()
             .map(|(key, _)| key.name.as_str())
             .collect();
+        // The label of this metric says whether the nodes are ready.
         let gauges = &self.metrics.nodes;
         gauges
             .with_label_values(&["true"])
             .set(ready_nodes.len() as i64);
         gauges
             .with_label_values(&["false"])
-            .set(not_ready.len() as i64);
-        if !self.counting.advance(&leading.cache, &ready_names) {
+            .set(unready_nodes.len() as i64);
+        if !self.pod_counter.advance(&leading.cache, &ready_names) {
             return;
         }
-        let counted = std::mem::take(&mut self.counting).pods;
+        let pods_by_phase = std::mem::take(&mut self.pod_counter).pods_by_phase;
         for phase in PHASES {
-            let count = counted.get(phase).copied().unwrap_or_default();
+            let count = pods_by_phase.get(phase).copied().unwrap_or_default();
             self.metrics.pods.with_label_values(&[phase]).set(count);
         }
     }
 }
 
-impl Counting {
+impl PodCounter {
     /// Counts the next batch of pods. Returns whether the count is complete.
     fn advance(&mut self, cache: &Cache, ready_nodes: &BTreeSet<&str>) -> bool {
         let mut pods = cache.pod_summaries_after(self.last.as_ref());
         let mut last = None;
-        for (key, pod) in pods.by_ref().take(PODS_PER_TURN_MAX) {
-            *self.pods.entry(phase(pod, ready_nodes)).or_default() += 1;
+        for (key, pod) in pods.by_ref().take(PODS_PER_BATCH_MAX) {
+            let phase = phase_label(pod, ready_nodes);
+            *self.pods_by_phase.entry(phase).or_default() += 1;
             last = Some(key);
         }
         let is_complete = pods.next().is_none();
@@ -72,7 +74,7 @@ impl Counting {
 }
 
 /// The phase under which a pod is counted. A running pod on a node that is not ready counts as unknown.
-fn phase(pod: &PodSummary, ready_nodes: &BTreeSet<&str>) -> &'static str {
+fn phase_label(pod: &PodSummary, ready_nodes: &BTreeSet<&str>) -> &'static str {
     match pod.phase() {
         "Running"
             if pod

@@ -2,8 +2,9 @@
 //! at once, so a node runs it only while the node holds a lease. This table decides which node may get a lease. It also
 //! decides when the unique pods of a silent node may be *released*: deleted without asking the node.
 //!
-//! This module does no I/O. It only knows the leases granted since this node became the leader. All leases of earlier
-//! leaders are older than this leader's election. To be safe, they are treated as granted when this table was created.
+//! This module does no I/O. It only knows the leases granted since this node became the leader. Earlier leaders granted
+//! their leases before this leader was elected. To be safe, those leases are treated as granted when this table was
+//! created.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +13,7 @@ use crate::actors::protocol::lease::DELETION_DELAY;
 use crate::store::Revision;
 
 /// The leases of all nodes. Times are from the leader's monotonic clock.
-///
-/// Invariant: a node gets no lease from the moment that the release of one of its pods begins until the node has been
-/// sent the deletion.
+/// Invariant: once the release of a pod has begun, its node gets no lease until the node has been sent the deletion.
 pub(super) struct Leases {
     leader_since: Duration,
     nodes: BTreeMap<String, NodeLease>,
@@ -22,23 +21,23 @@ pub(super) struct Leases {
 
 #[derive(Default)]
 struct NodeLease {
-    /// The time of the last lease, and the `home` of its holder: a boot id and an address (`NodeReplied::home`).
+    /// When the last lease was granted, and the `home` of its holder (see [`Leases::grant`]).
     last_grant: Option<(Duration, String)>,
     /// The number of deletions of the node's pods whose outcome is not known yet.
-    releasing: usize,
+    releases_in_flight: usize,
     /// The revision of the latest release. The node must have received this revision before it gets another lease.
-    released_at: Revision,
+    release_revision: Revision,
 }
 
 /// A granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Grant {
     /// Whether the node may start its unique pods, because no other node can still be running them.
-    pub(super) start: bool,
+    pub(super) may_start: bool,
 }
 
 impl Leases {
-    /// An empty table for a node that leads from now on.
+    /// Creates an empty table for a node that leads from now on.
     pub(super) fn new(now: Duration) -> Self {
         let nodes = BTreeMap::new();
         Self {
@@ -47,7 +46,8 @@ impl Leases {
         }
     }
 
-    /// Grants a node a lease. `sent_revision` is the revision up to which the node has been sent changes.
+    /// Grants a node a lease. `home` identifies the node's machine by its boot id and its address. `sent_revision` is
+    /// the revision up to which the node has been sent changes.
     ///
     /// Returns `None` while an earlier process with the same name but another `home` may still hold a lease. Also
     /// returns `None` until the node has been sent the release of its pods.
@@ -63,37 +63,43 @@ impl Leases {
             .last_grant
             .as_ref()
             .filter(|(_, last_home)| last_home != home);
-        let must_wait =
-            other_holder.is_some_and(|(at, _)| now.saturating_sub(*at) <= DELETION_DELAY);
-        if must_wait || lease.releasing > 0 || lease.released_at > sent_revision {
+        let must_wait = other_holder
+            .is_some_and(|(granted_at, _)| now.saturating_sub(*granted_at) <= DELETION_DELAY);
+        if must_wait || lease.releases_in_flight > 0 || lease.release_revision > sent_revision {
             return None;
         }
         lease.last_grant = Some((now, home.to_owned()));
-        let start = now.saturating_sub(self.leader_since) > DELETION_DELAY;
-        Some(Grant { start })
+        let may_start = now.saturating_sub(self.leader_since) > DELETION_DELAY;
+        Some(Grant { may_start })
     }
 
     /// Begins to release a pod of a node. If the node's lease may still be valid, returns the time left to wait.
     pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
-        let lease = self
+        let last_grant = self
             .nodes
             .get(node)
             .and_then(|lease| lease.last_grant.as_ref());
-        let since = lease.map_or(self.leader_since, |(at, _)| *at);
+        let since = last_grant.map_or(self.leader_since, |(granted_at, _)| *granted_at);
         let waited = now.saturating_sub(since);
         if waited <= DELETION_DELAY {
             return Err(DELETION_DELAY.saturating_sub(waited));
         }
-        self.nodes.entry(node.to_owned()).or_default().releasing += 1;
+        self.nodes
+            .entry(node.to_owned())
+            .or_default()
+            .releases_in_flight += 1;
         Ok(())
     }
 
-    /// Ends a release. The node must have received revision `at` before it gets another lease.
-    pub(super) fn end_release(&mut self, node: &str, at: Revision) {
+    /// Ends a release. The node must have received `revision` before it gets another lease.
+    pub(super) fn end_release(&mut self, node: &str, revision: Revision) {
         let lease = self.nodes.entry(node.to_owned()).or_default();
-        assert!(lease.releasing > 0, "a release should be in progress");
-        lease.releasing -= 1;
-        lease.released_at = lease.released_at.max(at);
+        assert!(
+            lease.releases_in_flight > 0,
+            "a release should be in progress"
+        );
+        lease.releases_in_flight -= 1;
+        lease.release_revision = lease.release_revision.max(revision);
     }
 }
 
@@ -105,14 +111,14 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    const START: Option<Grant> = Some(Grant { start: true });
-    const KEEP_ONLY: Option<Grant> = Some(Grant { start: false });
+    const MAY_START_PODS: Option<Grant> = Some(Grant { may_start: true });
+    const MAY_ONLY_KEEP_PODS: Option<Grant> = Some(Grant { may_start: false });
     const ONE_HOUR: Duration = Duration::from_hours(1);
 
     #[test]
     fn a_new_leader_waits_before_it_allows_starts_or_releases() {
         let mut leases = Leases::new(ONE_HOUR);
-        assert_eq!(leases.grant("n1", "b", 0, ONE_HOUR), KEEP_ONLY);
+        assert_eq!(leases.grant("n1", "home", 0, ONE_HOUR), MAY_ONLY_KEEP_PODS);
         assert_eq!(
             leases.begin_release("n2", ONE_HOUR + DELETION_DELAY),
             Err(ms(0))
@@ -122,22 +128,22 @@ mod tests {
             Ok(())
         );
         assert_eq!(
-            leases.grant("n1", "b", 0, ONE_HOUR + DELETION_DELAY),
-            KEEP_ONLY
+            leases.grant("n1", "home", 0, ONE_HOUR + DELETION_DELAY),
+            MAY_ONLY_KEEP_PODS
         );
         assert_eq!(
-            leases.grant("n1", "b", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
-            START
+            leases.grant("n1", "home", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
+            MAY_START_PODS
         );
     }
 
     #[test]
-    fn the_wait_for_a_node_starts_at_its_last_lease() {
+    fn the_delay_before_a_release_starts_at_the_nodes_last_lease() {
         let mut leases = Leases::new(ms(0));
-        assert_eq!(leases.grant("n1", "b", 0, ONE_HOUR), START);
-        let then = ONE_HOUR + ms(4_000);
+        assert_eq!(leases.grant("n1", "home", 0, ONE_HOUR), MAY_START_PODS);
+        let later = ONE_HOUR + ms(4_000);
         assert_eq!(
-            leases.begin_release("n1", then),
+            leases.begin_release("n1", later),
             Err(DELETION_DELAY.saturating_sub(ms(4_000)))
         );
         assert_eq!(
@@ -152,10 +158,10 @@ mod tests {
         leases.begin_release("n1", ONE_HOUR).unwrap();
         leases.begin_release("n1", ONE_HOUR).unwrap();
         leases.end_release("n1", 7);
-        assert_eq!(leases.grant("n1", "b", 9, ONE_HOUR), None);
+        assert_eq!(leases.grant("n1", "home", 9, ONE_HOUR), None);
         leases.end_release("n1", 6);
-        assert_eq!(leases.grant("n1", "b", 6, ONE_HOUR), None);
-        assert_eq!(leases.grant("n1", "b", 7, ONE_HOUR), START);
+        assert_eq!(leases.grant("n1", "home", 6, ONE_HOUR), None);
+        assert_eq!(leases.grant("n1", "home", 7, ONE_HOUR), MAY_START_PODS);
     }
 
     #[test]
@@ -168,7 +174,7 @@ mod tests {
         );
         assert_eq!(
             leases.grant("n1", "new", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
-            START
+            MAY_START_PODS
         );
     }
 }

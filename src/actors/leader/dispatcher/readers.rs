@@ -10,22 +10,24 @@ use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
 
 use crate::actors::protocol::node_messages::WireMap;
-use crate::resource::cache::reads::Read;
-use crate::resource::cache::storage::{LOGIN, bound_volume, login_secret};
+use crate::resource::cache::reads::ReadTarget;
+use crate::resource::cache::storage::{LOGIN_ATTRIBUTE_PREFIX, bound_volume, login_secret};
 use crate::resource::cache::{Cached, Partial};
 use crate::resource::{Cache, ObjectKey};
 
-/// The maximum size of a volume's login Secret, in bytes of JSON. A larger Secret counts as missing. Thousands of volumes
-/// may name one Secret, and it is decoded for each of them.
+/// The maximum size of a volume's *login Secret*, which holds the credentials for mounting the volume. The size is in
+/// bytes of JSON, and a larger Secret counts as missing. The limit is needed because thousands of volumes may name one
+/// Secret, and the Secret is decoded for each volume.
 const LOGIN_SECRET_BYTES_MAX: usize = 16 << 10;
 
-/// How many pods of each node read an object. Invariant: no count is 0, and no map is empty.
+/// For each object and each node name, the number of pods on that node that read the object. Invariant: no count is 0,
+/// and no map is empty.
 #[derive(Debug, Default)]
-pub(super) struct Readers(BTreeMap<Read, BTreeMap<String, usize>>);
+pub(super) struct Readers(BTreeMap<ReadTarget, BTreeMap<String, usize>>);
 
 impl Readers {
     /// Records that one more pod on `node` reads these objects.
-    pub(super) fn add_pod(&mut self, node: &str, reads: &BTreeSet<Read>) {
+    pub(super) fn add_pod(&mut self, node: &str, reads: &BTreeSet<ReadTarget>) {
         for read in reads {
             let nodes = self.0.entry(read.clone()).or_default();
             *nodes.entry(node.to_owned()).or_default() += 1;
@@ -33,7 +35,7 @@ impl Readers {
     }
 
     /// Records that one pod on `node` no longer reads these objects.
-    pub(super) fn remove_pod(&mut self, node: &str, reads: &BTreeSet<Read>) {
+    pub(super) fn remove_pod(&mut self, node: &str, reads: &BTreeSet<ReadTarget>) {
         for read in reads {
             let Some(nodes) = self.0.get_mut(read) else {
                 continue;
@@ -51,11 +53,11 @@ impl Readers {
     }
 
     /// The nodes that have a pod which reads the object.
-    pub(super) fn of(&self, read: &Read) -> impl Iterator<Item = &String> {
+    pub(super) fn nodes_reading(&self, read: &ReadTarget) -> impl Iterator<Item = &String> {
         self.0.get(read).into_iter().flat_map(BTreeMap::keys)
     }
 
-    fn is_read_on(&self, node: &str, read: &Read) -> bool {
+    fn is_read_on(&self, node: &str, read: &ReadTarget) -> bool {
         self.0
             .get(read)
             .is_some_and(|nodes| nodes.contains_key(node))
@@ -65,29 +67,31 @@ impl Readers {
 /// For one node: the version of each object that was last sent to it. An update that waits for the node's session to
 /// open counts as sent.
 #[derive(Debug, Default)]
-pub(super) struct SentObjects(BTreeMap<Read, String>);
+pub(super) struct SentObjects(BTreeMap<ReadTarget, String>);
 
 impl SentObjects {
     /// Forgets what the node has received, so the next message to it contains everything again.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Returns updates for the objects in `reads` whose current version the node lacks, and records them as sent.
+    /// Returns updates for the objects in `reads` whose current version the node lacks, and records them as sent. If an
+    /// object was deleted, or no pod on the node reads it any more, its update has no JSON. The node then drops the
+    /// object.
     pub(super) fn updates(
         &mut self,
         node: &str,
-        reads: BTreeSet<Read>,
+        reads: BTreeSet<ReadTarget>,
         readers: &Readers,
         cache: &Cache,
     ) -> Vec<WireMap> {
         let mut updates = Vec::new();
         for read in reads {
-            let version = version(cache, &read).filter(|_| readers.is_read_on(node, &read));
+            let version = object_version(cache, &read).filter(|_| readers.is_read_on(node, &read));
             if self.0.get(&read) == version.as_ref() {
                 continue;
             }
-            let object = version.as_ref().and_then(|_| object(cache, &read));
+            let object = version.as_ref().and_then(|_| object_json(cache, &read));
             match version {
                 Some(version) => drop(self.0.insert(read.clone(), version)),
                 None => drop(self.0.remove(&read)),
@@ -98,16 +102,17 @@ impl SentObjects {
     }
 }
 
-/// An object's version, if the object exists. This is read for each change of a pod, so it copies no object.
-fn version(cache: &Cache, read: &Read) -> Option<String> {
+/// An object's version, if the object exists. This function runs for each change of a pod, so it copies no object. The
+/// version of a claim combines the versions of its volume and of the volume's login Secret.
+fn object_version(cache: &Cache, read: &ReadTarget) -> Option<String> {
     match read {
-        Read::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.0),
-        Read::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.0),
-        Read::Tokens(_) => None,
-        Read::Claim(key) => {
+        ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.0),
+        ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.0),
+        ReadTarget::Tokens(_) => None,
+        ReadTarget::Claim(key) => {
             let volume = bound_volume(cache, key)?;
             let version = volume.metadata.resource_version.clone().unwrap_or_default();
-            Some(match login(cache, volume) {
+            Some(match login_version_and_json(cache, volume) {
                 Some((secret_version, _)) => format!("{version} {secret_version}"),
                 None => version,
             })
@@ -115,13 +120,14 @@ fn version(cache: &Cache, read: &Read) -> Option<String> {
     }
 }
 
-/// An object's JSON, if it exists. A volume has only the fields that a node needs to mount it.
-fn object(cache: &Cache, read: &Read) -> Option<Bytes> {
+/// An object's JSON, if the object exists. For a claim, this is the JSON of the bound volume, with only the fields that
+/// a node needs to mount the volume.
+fn object_json(cache: &Cache, read: &ReadTarget) -> Option<Bytes> {
     match read {
-        Read::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
-        Read::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.1),
-        Read::Tokens(_) => None,
-        Read::Claim(key) => {
+        ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
+        ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.1),
+        ReadTarget::Tokens(_) => None,
+        ReadTarget::Claim(key) => {
             let stored = bound_volume(cache, key)?;
             let spec = stored.spec.as_ref().map(|spec| PersistentVolumeSpec {
                 csi: spec.csi.clone(),
@@ -135,8 +141,8 @@ fn object(cache: &Cache, read: &Read) -> Option<Bytes> {
                 spec,
                 ..PersistentVolume::default()
             };
-            if let Some((_, json)) = login(cache, stored) {
-                add_login(&mut volume, &json);
+            if let Some((_, json)) = login_version_and_json(cache, stored) {
+                add_credentials(&mut volume, &json);
             }
             let json = serde_json::to_vec(&volume).expect("a volume serialises into memory");
             Some(json.into())
@@ -145,14 +151,14 @@ fn object(cache: &Cache, read: &Read) -> Option<Bytes> {
 }
 
 /// The version and the JSON of a volume's login Secret.
-fn login(cache: &Cache, volume: &PersistentVolume) -> Option<(String, Bytes)> {
+fn login_version_and_json(cache: &Cache, volume: &PersistentVolume) -> Option<(String, Bytes)> {
     let found = version_and_json::<Secret>(cache, &login_secret(volume)?);
     found.filter(|(_, json)| json.len() <= LOGIN_SECRET_BYTES_MAX)
 }
 
 /// Copies the credentials from a volume's Secret into the volume's attributes. A node may only read the Secrets of its
 /// own pods, so the node cannot fetch the volume's Secret itself.
-fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
+fn add_credentials(volume: &mut PersistentVolume, secret: &Bytes) {
     let Ok(secret) = serde_json::from_slice::<Secret>(secret) else {
         return;
     };
@@ -167,19 +173,22 @@ fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
         }
         if let Ok(value) = String::from_utf8(value.0) {
             // Secrets often end with a newline. Trim the value, as the CSI driver does.
-            attributes.insert(format!("{LOGIN}{name}"), value.trim().to_owned());
+            attributes.insert(
+                format!("{LOGIN_ATTRIBUTE_PREFIX}{name}"),
+                value.trim().to_owned(),
+            );
         }
     }
 }
 
 /// The claims whose volumes need this Secret.
-pub(super) fn claims_needing_secret(cache: &Cache, secret: &ObjectKey) -> Vec<Read> {
+pub(super) fn claims_needing_secret(cache: &Cache, secret: &ObjectKey) -> Vec<ReadTarget> {
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
     let matching = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
     let claims = matching.filter_map(|volume| {
-        let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
-        let key = ObjectKey::new(owner.namespace.clone()?, owner.name.clone()?);
-        Some(Read::Claim(key))
+        let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
+        let key = ObjectKey::new(claim_ref.namespace.clone()?, claim_ref.name.clone()?);
+        Some(ReadTarget::Claim(key))
     });
     claims.collect()
 }
@@ -203,13 +212,14 @@ mod tests {
     #[test]
     fn an_object_is_sent_once_and_again_when_it_has_changed() {
         let key = ObjectKey::new("default", "m");
-        let read = Read::ConfigMap(key.clone());
+        let read = ReadTarget::ConfigMap(key.clone());
         let reads = BTreeSet::from([read.clone()]);
         let mut readers = Readers::default();
         let mut sent = SentObjects::default();
         let mut world = World::new();
         let meta = json!({"name": "m", "namespace": "default"});
         world.create("configmaps", json!({"metadata": meta, "data": {"k": "1"}}));
+        // Returns one item for each update: true if the update contains the object, false if it removes the object.
         let mut updates = |readers: &Readers, world: &World| {
             let updates = sent.updates("n1", reads.clone(), readers, &world.cache);
             let updates = updates.into_iter().map(|map| map.object.is_some());
@@ -241,35 +251,35 @@ mod tests {
     #[test]
     fn a_claim_is_sent_as_its_volume_once_both_are_bound() {
         let mut world = World::new();
-        let read = Read::Claim(ObjectKey::new("default", "data"));
+        let read = ReadTarget::Claim(ObjectKey::new("default", "data"));
         let modes = json!(["ReadWriteOnce"]);
         let spec = json!({"accessModes": modes, "resources": {"requests": {"storage": "1"}}, "volumeName": "v"});
         let meta = json!({"name": "data", "namespace": "default"});
         let claim = json!({"metadata": meta, "spec": spec});
         let uid = world.create("persistentvolumeclaims", claim);
-        let owner = json!({"namespace": "default", "name": "data", "uid": uid});
+        let claim_ref = json!({"namespace": "default", "name": "data", "uid": uid});
         let source = json!({"driver": "smb.csi.k8s.io", "volumeHandle": "v", "volumeAttributes": {"source": "//s/a"},
             "nodeStageSecretRef": {"name": "login", "namespace": "admins"}});
-        let spec = json!({"accessModes": modes, "capacity": {"storage": "1"}, "claimRef": owner, "csi": source});
+        let spec = json!({"accessModes": modes, "capacity": {"storage": "1"}, "claimRef": claim_ref, "csi": source});
         world.create(
             "persistentvolumes",
             json!({"metadata": {"name": "v"}, "spec": spec}),
         );
-        assert!(object(&world.cache, &read).is_none());
+        assert!(object_json(&world.cache, &read).is_none());
         let bound = json!({"status": {"phase": "Bound"}});
         world.merge("persistentvolumeclaims/default/data", bound);
-        let attributes = |world: &World| {
-            let version = version(&world.cache, &read).unwrap();
-            let json = object(&world.cache, &read).unwrap();
+        let version_and_attributes = |world: &World| {
+            let version = object_version(&world.cache, &read).unwrap();
+            let json = object_json(&world.cache, &read).unwrap();
             let volume: serde_json::Value = serde_json::from_slice(&json).unwrap();
             assert!(
                 volume["spec"]["capacity"].is_null(),
-                "a node should not get this field"
+                "a node should not receive the volume's capacity"
             );
             (version, volume["spec"]["csi"]["volumeAttributes"].clone())
         };
-        let (before, found) = attributes(&world);
-        assert_eq!(found, json!({"source": "//s/a"}));
+        let (old_version, attributes) = version_and_attributes(&world);
+        assert_eq!(attributes, json!({"source": "//s/a"}));
         // The node receives the volume's Secret with the volume, even if the Secret was created later.
         world.create("namespaces", json!({"metadata": {"name": "admins"}}));
         let meta = json!({"name": "login", "namespace": "admins"});
@@ -282,11 +292,16 @@ mod tests {
             claims_needing_secret(&world.cache, &secret),
             std::slice::from_ref(&read)
         );
-        let (after, found) = attributes(&world);
-        assert_eq!(found, json!({"source": "//s/a", "/login/username": "ann"}));
-        assert_ne!(before, after);
+        let (new_version, attributes) = version_and_attributes(&world);
+        assert_eq!(
+            attributes,
+            json!({"source": "//s/a", "/login/username": "ann"})
+        );
+        assert_ne!(old_version, new_version);
+        // A Secret that is too large counts as missing.
         let large = json!({"data": {"other": "AAAA".repeat(LOGIN_SECRET_BYTES_MAX)}});
         world.patch("secrets/admins/login", large);
-        assert_eq!(attributes(&world).1, json!({"source": "//s/a"}));
+        let (_, attributes) = version_and_attributes(&world);
+        assert_eq!(attributes, json!({"source": "//s/a"}));
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps one session for each registered Node object. Only nodes whose Node object has changed are checked.
+//! Keeps one session for each registered node. A node is *registered* if its Node object has the Raft id and the
+//! address of the node's process. Only nodes whose Node object has changed are checked.
 //!
 //! A new leader has thousands of sessions to open. It opens them in batches, and yields to other work between batches.
 
@@ -10,36 +11,37 @@ use k8s_openapi::api::core::v1::Node;
 use super::readers::SentObjects;
 use super::{Dispatcher, is_stored_as_ready};
 use crate::actors::leader::node_status::Machine;
-use crate::actors::leader::session::readiness::Stored;
-use crate::actors::leader::session::{CloseSession, NodeSession, SessionActors, Target};
-use crate::actors::protocol::registration::registered;
+use crate::actors::leader::session::readiness::StoredReadinessChanged;
+use crate::actors::leader::session::{CloseSession, NodeSession, SessionDependencies, Target};
+use crate::actors::protocol::registration::read_registration;
 use crate::actors::protocol::wire::Contact;
 use crate::raft::PeerId;
 use crate::resource::ObjectKey;
-use crate::resource::cache::nodes::eviction;
+use crate::resource::cache::nodes::termination_notice_of;
 
-/// The maximum number of nodes checked in one batch. Dialling all of them takes a few milliseconds.
-const NODES_PER_TURN_MAX: usize = 50;
+/// The maximum number of nodes checked in one batch. Opening connections to all of them takes a few milliseconds.
+const NODES_PER_BATCH_MAX: usize = 50;
 /// The delay between two batches, so that new connections do not overflow the operating system's queues.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
 
 /// The dispatcher's handle to one session.
 pub(super) struct SessionHandle {
     pub(super) session: Addr<NodeSession>,
+    /// The Raft id of the node's process.
     pub(super) id: PeerId,
     address: String,
     pod_range: Option<String>,
-    /// The stored Ready condition that was last sent to the session.
+    /// Whether the Node object was ready when the session was last told about it.
     ready: bool,
-    /// The ConfigMaps and Secrets that the node has.
-    pub(super) sent: SentObjects,
+    /// The ConfigMaps, Secrets and volumes that were sent to the node.
+    pub(super) sent_objects: SentObjects,
 }
 
 impl Dispatcher {
     /// Opens and closes sessions for the Node objects that have changed. If many have changed, handles one batch now
     /// and schedules the next batch.
     pub(super) fn update_sessions(&mut self, ctx: &mut Context<Self>) {
-        for _ in 0..NODES_PER_TURN_MAX {
+        for _ in 0..NODES_PER_BATCH_MAX {
             let leading = self
                 .leading
                 .as_mut()
@@ -70,7 +72,7 @@ impl Dispatcher {
             return;
         };
         let node = leading.cache.get::<Node>(&ObjectKey::new("", &name));
-        let registration = node.and_then(|node| registered(node));
+        let registration = node.and_then(|node| read_registration(node));
         let pod_range = node.and_then(|node| pod_ranges(node));
         let ready = is_stored_as_ready(&leading.cache, &name);
         if let Some(handle) = leading.sessions.get_mut(&name) {
@@ -81,7 +83,7 @@ impl Dispatcher {
             };
             if registration.as_ref().is_some_and(matches_session) {
                 if std::mem::replace(&mut handle.ready, ready) != ready {
-                    handle.session.do_send(Stored(ready));
+                    handle.session.do_send(StoredReadinessChanged(ready));
                 }
                 return;
             }
@@ -105,11 +107,13 @@ impl Dispatcher {
             },
             cluster,
             term: leading.term,
-            leader: leading.leader.clone(),
+            leader: leading.leader_address.clone(),
             ready,
-            notice: node.and_then(|node| eviction(node)).map(|e| e.deadline),
+            terminates_at: node
+                .and_then(|node| termination_notice_of(node))
+                .map(|e| e.deadline),
         };
-        let actors = SessionActors {
+        let deps = SessionDependencies {
             network: self.network.clone(),
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
@@ -120,12 +124,12 @@ impl Dispatcher {
             metrics: self.metrics.clone(),
         };
         let handle = SessionHandle {
-            session: NodeSession::new(target, actors).start(),
+            session: NodeSession::new(target, deps).start(),
             id,
             address,
             pod_range,
             ready,
-            sent: SentObjects::default(),
+            sent_objects: SentObjects::default(),
         };
         leading.sessions.insert(name, handle);
     }
@@ -134,6 +138,6 @@ impl Dispatcher {
 /// The address ranges of a node's pods, separated by commas.
 fn pod_ranges(node: &Node) -> Option<String> {
     let spec = node.spec.as_ref()?;
-    let all = spec.pod_cidrs.as_ref().map(|all| all.join(","));
-    all.or_else(|| spec.pod_cidr.clone())
+    let joined = spec.pod_cidrs.as_ref().map(|cidrs| cidrs.join(","));
+    joined.or_else(|| spec.pod_cidr.clone())
 }

@@ -2,9 +2,9 @@
 //! nodes' replies to polls, and each acknowledgement grants a lease. The dispatcher also prevents controllers from
 //! deleting a unique pod while the pod's node may still be running it (`protocol/lease.rs`).
 //!
-//! Controllers write through this actor, which delays a forced deletion until it is safe. A client's deletion with
-//! `--force --grace-period=0` does not pass through here, because with these flags the client confirms that the pod is
-//! gone.
+//! Controllers write through this actor, which delays a forced deletion until the deletion is safe. Such a deletion is
+//! called a *release*. A client's deletion with `--force --grace-period=0` does not pass through here, because with
+//! these flags the client confirms that the pod is gone.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::{Dispatcher, LeaderState};
 use crate::actors::leader::session::notifications::NodeReplied;
-use crate::actors::leader::session::{Acknowledge, Assign};
-use crate::actors::protocol::errors::{stopping, too_early};
+use crate::actors::leader::session::{Assign, GrantLease};
+use crate::actors::protocol::errors::{stopping, too_early_to_delete};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
 use crate::actors::raft::peer::ReadIndex;
@@ -30,13 +30,13 @@ const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The result of asking a quorum whether this node still leads. All `replies` arrived before the quorum was asked.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Confirmed {
+struct LeadershipChecked {
     term: Term,
     replies: Vec<NodeReplied>,
     is_leader: bool,
 }
 
-/// An attempt to delete a unique pod has finished.
+/// An attempt to delete a unique pod without asking its node has finished.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct ReleaseFinished {
@@ -47,7 +47,8 @@ struct ReleaseFinished {
 /// A request to delete a unique pod without asking its node, because the node has been silent for long enough.
 #[derive(Clone)]
 struct Release {
-    /// The term in which the release was decided. It is invalid in later terms, because each leader must wait itself.
+    /// The term in which the release was decided. The release is invalid in later terms, because each new leader must
+    /// wait again until the node's lease has expired.
     term: Term,
     node: String,
     pod: ObjectKey,
@@ -62,8 +63,9 @@ impl LeaderState {
     }
 
     /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in
-    /// this term, in the cluster's first epoch. No writes are lost in the first epoch, so the pod's name was unused.
-    fn is_fresh(&self, pod: &Pod) -> bool {
+    /// this term, in the cluster's first epoch. No writes are lost in the first epoch, so no forgotten pod can have the
+    /// same name.
+    fn has_never_run(&self, pod: &Pod) -> bool {
         let uid = pod.metadata.uid.as_ref();
         self.cluster.is_some_and(|cluster| cluster.epoch == 0)
             && uid.is_some_and(|uid| !self.inherited_pods.contains(uid))
@@ -75,13 +77,14 @@ impl LeaderState {
         WireAssignment {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
             pod: json.into(),
-            fresh: self.is_fresh(pod),
+            fresh: self.has_never_run(pod),
             seal: bytes::Bytes::new(),
         }
     }
 
-    /// Sends an assignment to a node. If pods in it wait for a lease, the node is polled at once, not at the next
-    /// interval.
+    /// Sends an assignment to a node. `full` means that `upsert` contains all pods of the node. `maps` are the objects
+    /// that the pods read, such as ConfigMaps. If pods may be waiting for a lease, the node is polled at once, not at
+    /// the next interval.
     pub(super) fn send_assignment(
         &self,
         node: &str,
@@ -122,7 +125,7 @@ fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, Strin
     Some((key, node))
 }
 
-/// Tries a deletion once.
+/// Submits one request, and returns its reply.
 async fn submit_one(submit: Recipient<Submit>, request: Request) -> Result<Reply, Status> {
     let replies = submit.send(Submit(vec![request])).await;
     let reply = replies.unwrap_or_default().into_iter().next();
@@ -136,17 +139,19 @@ impl Dispatcher {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.is_confirming || leading.replies.is_empty() {
+        if leading.is_confirming || leading.unacknowledged_replies.is_empty() {
             return;
         }
         leading.is_confirming = true;
-        let (term, replies) = (leading.term, std::mem::take(&mut leading.replies));
+        let term = leading.term;
+        let replies = std::mem::take(&mut leading.unacknowledged_replies);
         let (read_index, me) = (self.peer.send(ReadIndex), ctx.address());
         let confirmation = async move {
             let timeout_duration = Duration::from_millis(CONFIRM_TIMEOUT_MS);
             let answer = tokio::time::timeout(timeout_duration, read_index).await;
+            // The three results are those of the timeout, of the mailbox, and of the quorum read.
             let is_leader = matches!(answer, Ok(Ok(Ok(_))));
-            me.do_send(Confirmed {
+            me.do_send(LeadershipChecked {
                 term,
                 replies,
                 is_leader,
@@ -178,40 +183,41 @@ impl Handler<NodeReplied> for Dispatcher {
             return;
         };
         if leading.has_unique_pods(&reply.name) {
-            leading.replies.retain(|older| older.name != reply.name);
-            leading.replies.push(reply);
+            let replies = &mut leading.unacknowledged_replies;
+            replies.retain(|older| older.name != reply.name);
+            replies.push(reply);
             self.confirm_leadership(ctx);
         }
     }
 }
 
-impl Handler<Confirmed> for Dispatcher {
+impl Handler<LeadershipChecked> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, confirmed: Confirmed, ctx: &mut Self::Context) {
+    fn handle(&mut self, checked: LeadershipChecked, ctx: &mut Self::Context) {
         let now = self.clock.now();
-        let is_same_term = |leading: &&mut LeaderState| leading.term == confirmed.term;
+        let is_same_term = |leading: &&mut LeaderState| leading.term == checked.term;
         let Some(leading) = self.leading.as_mut().filter(is_same_term) else {
             return;
         };
         leading.is_confirming = false;
-        if confirmed.is_leader {
+        if checked.is_leader {
             for NodeReplied {
                 name,
                 id,
                 home,
                 number,
-            } in confirmed.replies
+            } in checked.replies
             {
                 let Some(handle) = leading.sessions.get(&name).filter(|handle| handle.id == id)
                 else {
                     continue;
                 };
                 // All changes in this cache have been sent to the node, so they arrive before the acknowledgement.
-                let sent = leading.cache.revision();
-                if let Some(grant) = leading.leases.grant(&name, &home, sent, now) {
-                    let start = grant.start;
-                    handle.session.do_send(Acknowledge { number, start });
+                let sent_revision = leading.cache.revision();
+                if let Some(grant) = leading.leases.grant(&name, &home, sent_revision, now) {
+                    let start = grant.may_start;
+                    handle.session.do_send(GrantLease { number, start });
                 }
             }
         }
@@ -224,17 +230,17 @@ impl Handler<Submit> for Dispatcher {
 
     fn handle(&mut self, Submit(requests): Submit, ctx: &mut Self::Context) -> Self::Result {
         let now = self.clock.now();
-        let (mut ordinary, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut other_requests, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
         for (index, request) in requests.into_iter().enumerate() {
             let leading = self.leading.as_mut();
             let forced = leading
                 .and_then(|leading| Some((forced_deletion(&leading.cache, &request)?, leading)));
             let Some(((pod, node), leading)) = forced else {
-                ordinary.push((index, request));
+                other_requests.push((index, request));
                 continue;
             };
             if let Err(remaining) = leading.leases.begin_release(&node, now) {
-                replies.push((index, Err(too_early(&node, remaining))));
+                replies.push((index, Err(too_early_to_delete(&node, remaining))));
                 continue;
             }
             tracing::info!(%pod, node, "deleting a unique pod without asking its node, which is silent");
@@ -249,10 +255,11 @@ impl Handler<Submit> for Dispatcher {
         }
         let (submit, me) = (self.submit.clone(), ctx.address());
         Box::pin(async move {
-            let (positions, ordinary): (Vec<usize>, Vec<Request>) = ordinary.into_iter().unzip();
-            if !ordinary.is_empty() {
-                let count = ordinary.len();
-                let results = submit.send(Submit(ordinary)).await;
+            let (positions, other_requests): (Vec<usize>, Vec<Request>) =
+                other_requests.into_iter().unzip();
+            if !other_requests.is_empty() {
+                let count = other_requests.len();
+                let results = submit.send(Submit(other_requests)).await;
                 let results = results.unwrap_or_else(|_| vec![Err(stopping()); count]);
                 replies.extend(positions.into_iter().zip(results));
             }
@@ -283,7 +290,7 @@ impl Handler<ReleaseFinished> for Dispatcher {
         };
         match result {
             Ok(reply) => leading.leases.end_release(&release.node, reply.revision),
-            // The pod was gone already, but this cache does not show it yet.
+            // The pod was already gone, but the cache still contains it. Check the cache again later.
             Err(status)
                 if matches!(status.code, 404 | 409)
                     && cached.is_some_and(|pod| is_same_pod(pod)) =>

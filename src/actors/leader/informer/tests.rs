@@ -9,7 +9,7 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::Partial;
 use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
-/// A message to a reader.
+/// A message that a reader has received. Each `usize` is the number of changes in the message.
 #[derive(Debug)]
 enum ReaderMessage {
     Grew(usize),
@@ -18,6 +18,7 @@ enum ReaderMessage {
     Ended,
 }
 
+/// A reader that forwards its messages to the test.
 struct Reader(mpsc::UnboundedSender<ReaderMessage>);
 
 impl Reader {
@@ -105,18 +106,19 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
         "configmaps/default/a",
         r#"{"metadata":{"name":"a"}}"#,
     );
-    let ((one, mut received), (other, mut other_received)) = (Reader::start(), Reader::start());
-    let informer = Informer::new(vec![one, other], Workers::none()).start();
+    let ((reader, mut received), (other_reader, mut other_received)) =
+        (Reader::start(), Reader::start());
+    let informer = Informer::new(vec![reader, other_reader], WorkerThreads::none()).start();
 
-    let early = put(
+    let before_leading = put(
         &mut store,
         "configmaps/default/b",
         r#"{"metadata":{"name":"b"}}"#,
     );
-    informer.send(early).await.unwrap();
+    informer.send(before_leading).await.unwrap();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
-    let mut began = Vec::new();
+    let mut first_caches = Vec::new();
     for received in [&mut received, &mut other_received] {
         assert!(
             matches!(received.recv().await, Some(ReaderMessage::Grew(2))),
@@ -125,18 +127,18 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
         let Some(ReaderMessage::Began(cache)) = received.recv().await else {
             panic!("a small cache should be complete after one batch");
         };
-        began.push(cache);
+        first_caches.push(cache);
     }
     let key = ObjectKey::new("default", "a");
-    let object = began[0].get::<Partial<ConfigMap>>(&key).unwrap();
-    assert!(Arc::ptr_eq(object, began[1].get(&key).unwrap()));
+    let object = first_caches[0].get::<Partial<ConfigMap>>(&key).unwrap();
+    assert!(Arc::ptr_eq(object, first_caches[1].get(&key).unwrap()));
 
-    let changed = put(
+    let config_map_c = put(
         &mut store,
         "configmaps/default/c",
         r#"{"metadata":{"name":"c"}}"#,
     );
-    informer.send(changed).await.unwrap();
+    informer.send(config_map_c).await.unwrap();
     let unreadable = put(&mut store, "configmaps/default/d", r#"{"metadata":1}"#);
     informer.send(unreadable).await.unwrap();
     informer.send(LostLeadership).await.unwrap();
@@ -146,7 +148,7 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     assert_eq!(config_map_names(&cache), ["a", "b", "c"]);
     assert!(Arc::ptr_eq(object, cache.get(&key).unwrap()));
     assert_eq!(
-        config_map_names(&began[0]),
+        config_map_names(&first_caches[0]),
         ["a", "b"],
         "an old cache should not change"
     );
@@ -161,42 +163,43 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
 /// The informer shares its thread with Raft, so other tasks run between two batches. The cache must contain the changes
 /// that these tasks commit.
 #[actix::test]
-async fn a_large_state_is_read_in_pieces_while_it_changes() {
+async fn a_large_state_is_read_in_batches_while_it_changes() {
     let mut store = Store::new();
-    for at in 0..2_000 {
+    for index in 0..2_000 {
         put(
             &mut store,
-            &format!("configmaps/default/{at:04}"),
+            &format!("configmaps/default/{index:04}"),
             r#"{"metadata":{"name":"m"}}"#,
         );
     }
     let (reader, mut received) = Reader::start();
-    let informer = Informer::new(vec![reader], Workers::none()).start();
+    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
-    // Change one object that was already read, one that was not, and one of a kind that is read later.
-    for gone in ["0000", "1999"] {
-        let key = format!("configmaps/default/{gone}");
-        let gone = apply(&mut store, Operation::Delete { key });
-        informer.send(gone).await.unwrap();
+    // Delete one object that was already read, and one that was not. Then create an object of a kind that is read
+    // later.
+    for name in ["0000", "1999"] {
+        let key = format!("configmaps/default/{name}");
+        let deletion = apply(&mut store, Operation::Delete { key });
+        informer.send(deletion).await.unwrap();
     }
-    let late = put(
+    let new_namespace = put(
         &mut store,
         "namespaces//late",
         r#"{"metadata":{"name":"late"}}"#,
     );
-    informer.send(late).await.unwrap();
-    let mut grew = Vec::new();
+    informer.send(new_namespace).await.unwrap();
+    let mut batch_sizes = Vec::new();
     let cache = loop {
         match received.recv().await.unwrap() {
-            ReaderMessage::Grew(changes) => grew.push(changes),
+            ReaderMessage::Grew(changes) => batch_sizes.push(changes),
             ReaderMessage::Began(cache) => break cache,
             received => panic!("{received:?}"),
         }
     };
     assert!(
-        grew.len() >= 20 && grew.iter().all(|changes| *changes <= 100),
-        "{grew:?}"
+        batch_sizes.len() >= 20 && batch_sizes.iter().all(|changes| *changes <= 100),
+        "{batch_sizes:?}"
     );
     assert_eq!(cache.list::<Partial<ConfigMap>>().count(), 1_998);
     assert_eq!(cache.list::<Namespace>().count(), 1);
@@ -206,19 +209,20 @@ async fn a_large_state_is_read_in_pieces_while_it_changes() {
 #[actix::test]
 async fn filling_the_cache_stops_when_leadership_is_lost() {
     let mut store = Store::new();
-    for at in 0..1_000 {
+    for index in 0..1_000 {
         put(
             &mut store,
-            &format!("configmaps/default/{at:04}"),
+            &format!("configmaps/default/{index:04}"),
             r#"{"metadata":{"name":"m"}}"#,
         );
     }
     let (reader, mut received) = Reader::start();
-    let informer = Informer::new(vec![reader], Workers::none()).start();
+    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
     for term in [1, 2] {
         let view = store.view();
         informer.do_send(BecameLeader { term, view });
         informer.send(LostLeadership).await.unwrap();
+        // Only the first batch is read, which has 100 objects.
         assert!(matches!(
             received.recv().await,
             Some(ReaderMessage::Grew(100))
@@ -233,18 +237,18 @@ async fn filling_the_cache_stops_when_leadership_is_lost() {
 async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
     tokio::time::pause();
     let mut store = Store::new();
-    for at in 0..1_200 {
+    for index in 0..1_200 {
         put(
             &mut store,
-            &format!("pods/default/p{at}"),
+            &format!("pods/default/p{index}"),
             r#"{"metadata":{}}"#,
         );
     }
     let (reader, mut received) = Reader::start();
-    let informer = Informer::new(vec![reader], Workers::none()).start();
+    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
-    let released = async {
+    let cache_without_decoded_pods = async {
         loop {
             if let ReaderMessage::Changed(cache, 0) = received.recv().await.unwrap()
                 && cache.decoded_pod_count() == 0
@@ -253,6 +257,7 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
             }
         }
     };
-    let pods = tokio::time::timeout(3 * PodRelease::SWEEP_INTERVAL, released).await;
+    let pods =
+        tokio::time::timeout(3 * PodRelease::SWEEP_INTERVAL, cache_without_decoded_pods).await;
     assert_eq!(pods, Ok(1_200));
 }

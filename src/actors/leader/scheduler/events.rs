@@ -7,6 +7,7 @@ use crate::env::entropy::Entropy;
 use crate::resource::{ObjectKey, Request};
 use crate::schedule::Binding;
 
+/// The Event for a pod that was bound to a node.
 pub(super) fn scheduled(
     pod: &Pod,
     binding: &Binding,
@@ -26,6 +27,7 @@ pub(super) fn scheduled(
     )
 }
 
+/// The Event for a pod that fits on no node.
 pub(super) fn unschedulable(
     pod: &Pod,
     message: &str,

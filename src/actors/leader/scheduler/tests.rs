@@ -1,4 +1,5 @@
-//! Tests of the scheduler with a real store: bindings, reasons, Events, and capacity that becomes free later.
+//! Tests of the scheduler with a real store: bindings, unschedulable pods, Events, and capacity that becomes free
+//! later.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,18 +11,19 @@ use serde_json::{Value, json};
 
 use super::Scheduler;
 use crate::actors::protocol::messages::Submit;
-use crate::actors::test_leader::Handle;
+use crate::actors::test_leader::LeaderHandle;
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
 use crate::resource::{ObjectKey, Writer};
 
-fn scheduler(leader: &Handle) -> Addr<Scheduler> {
+fn start_scheduler(leader: &LeaderHandle) -> Addr<Scheduler> {
     let submit = leader.0.clone().recipient();
     Scheduler::new(submit, Rc::new(SystemClock::new()), Entropy::from_seed(1)).start()
 }
 
-async fn leader(nodes: &[&'static str]) -> Handle {
-    let leader = Handle::start();
+/// Starts a leader with these nodes. Each node has 8 CPUs.
+async fn leader_with_nodes(nodes: &[&'static str]) -> LeaderHandle {
+    let leader = LeaderHandle::start();
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
@@ -31,7 +33,7 @@ async fn leader(nodes: &[&'static str]) -> Handle {
     leader
 }
 
-async fn add_pod(leader: &Handle, name: &str, cpu: &str) {
+async fn add_pod(leader: &LeaderHandle, name: &str, cpu: &str) {
     let owner = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u", "controller": true}]);
     let metadata = json!({"name": name, "namespace": "default", "ownerReferences": owner});
     let resources = json!({"requests": {"cpu": cpu}});
@@ -50,11 +52,11 @@ fn is_bound(pod: &Value) -> bool {
 
 #[actix::test]
 async fn a_hundred_pods_are_spread_evenly_over_three_nodes() {
-    let leader = leader(&["n1", "n2", "n3"]).await;
+    let leader = leader_with_nodes(&["n1", "n2", "n3"]).await;
     for n in 0..100 {
         add_pod(&leader, &format!("p{n}"), "1m").await;
     }
-    leader.lead(&scheduler(&leader)).await;
+    leader.connect(&start_scheduler(&leader)).await;
     let pods = leader.wait_for("pods/", 100, is_bound).await;
     let mut counts = BTreeMap::<&str, usize>::new();
     for pod in &pods {
@@ -75,8 +77,8 @@ async fn a_hundred_pods_are_spread_evenly_over_three_nodes() {
 
 #[actix::test]
 async fn an_unschedulable_pod_is_reported_once_and_bound_when_it_fits() {
-    let leader = leader(&["n1"]).await;
-    leader.lead(&scheduler(&leader)).await;
+    let leader = leader_with_nodes(&["n1"]).await;
+    leader.connect(&start_scheduler(&leader)).await;
     add_pod(&leader, "first", "6").await;
     leader.wait_for("pods/", 1, is_bound).await;
     add_pod(&leader, "second", "6").await;
@@ -101,8 +103,8 @@ async fn an_unschedulable_pod_is_reported_once_and_bound_when_it_fits() {
 
 #[actix::test]
 async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
-    let leader = leader(&["n1"]).await;
-    leader.lead(&scheduler(&leader)).await;
+    let leader = leader_with_nodes(&["n1"]).await;
+    leader.connect(&start_scheduler(&leader)).await;
     let gated = json!({
         "metadata": {"name": "gated", "namespace": "default"},
         "spec": {
@@ -120,7 +122,7 @@ async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
         "SchedulingGated"
     );
     // The API would refuse to bind a gated pod, so count the attempts. A binding is a create request for a pod.
-    assert_eq!(leader.creates("pods").await, 1);
+    assert_eq!(leader.create_count("pods").await, 1);
 
     let remove_gate = json!({"spec": {"schedulingGates": null}});
     leader.patch("pods/default/gated", remove_gate).await;
@@ -133,12 +135,12 @@ async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
 /// without having reported it yet.
 #[actix::test]
 async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
-    let leader = leader(&["n1"]).await;
+    let leader = leader_with_nodes(&["n1"]).await;
     add_pod(&leader, "old", "1").await;
     leader.begin_epoch().await;
     add_pod(&leader, "young", "1").await;
     tokio::time::pause();
-    leader.lead(&scheduler(&leader)).await;
+    leader.connect(&start_scheduler(&leader)).await;
     let bound_pods = async || {
         let pods = leader.objects("pods/").await.into_iter();
         let bound = pods
@@ -146,6 +148,7 @@ async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
             .map(|pod| pod["metadata"]["name"].clone());
         bound.collect::<Vec<_>>()
     };
+    // `RECOVERY_HOLD_MS` passes between the two checks.
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(bound_pods().await, ["young"]);
     tokio::time::sleep(Duration::from_secs(4)).await;
@@ -154,17 +157,18 @@ async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
 
 #[actix::test]
 async fn refused_bindings_are_tried_again() {
-    let leader = leader(&["n1"]).await;
+    let leader = leader_with_nodes(&["n1"]).await;
     add_pod(&leader, "a", "6").await;
+    // The leader refuses the first request.
     leader.refuse(vec![true]).await;
-    leader.lead(&scheduler(&leader)).await;
+    leader.connect(&start_scheduler(&leader)).await;
     leader.wait_for("pods/", 1, is_bound).await;
 }
 
 #[actix::test]
 async fn a_planned_pod_uses_capacity_before_its_binding_is_committed() {
-    let leader = leader(&["n1"]).await;
-    leader.lead(&scheduler(&leader)).await;
+    let leader = leader_with_nodes(&["n1"]).await;
+    leader.connect(&start_scheduler(&leader)).await;
     leader.hold_writes(true).await;
     add_pod(&leader, "first", "6").await;
     add_pod(&leader, "second", "6").await;
@@ -178,12 +182,12 @@ async fn a_planned_pod_uses_capacity_before_its_binding_is_committed() {
 
 #[actix::test]
 async fn at_most_two_plans_are_in_flight_and_all_pods_are_bound() {
-    let leader = leader(&["n1", "n2", "n3", "n4"]).await;
+    let leader = leader_with_nodes(&["n1", "n2", "n3", "n4"]).await;
     for n in 0..400 {
         add_pod(&leader, &format!("p{n}"), "1m").await;
     }
     leader.hold_writes(true).await;
-    leader.lead(&scheduler(&leader)).await;
+    leader.connect(&start_scheduler(&leader)).await;
     while leader.held_writes().await < 2 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -193,11 +197,12 @@ async fn at_most_two_plans_are_in_flight_and_all_pods_are_bound() {
     leader.wait_for("pods/", 400, is_bound).await;
 }
 
-/// The lower-priority pod has a finalizer, so that it is still visible after its eviction.
+/// A critical pod evicts a pod with a lower priority, and the evicted pod gets the condition `DisruptionTarget`. The
+/// evicted pod has a finalizer, so that it is still visible after its eviction.
 #[actix::test]
 async fn preemption_critical_and_preemption_condition() {
-    let leader = leader(&["n1"]).await;
-    leader.lead(&scheduler(&leader)).await;
+    let leader = leader_with_nodes(&["n1"]).await;
+    leader.connect(&start_scheduler(&leader)).await;
     let resources = json!({"requests": {"cpu": "6"}});
     let pod = |name: &str, class: Value| {
         json!({
@@ -230,16 +235,17 @@ async fn preemption_critical_and_preemption_condition() {
         user: "system:kagero:node-link",
     };
     let low = ObjectKey::new("default", "low");
-    let ended = writer.patch_status::<Pod>(&low, json!({"phase": "Failed"}));
-    leader.0.send(Submit(vec![ended])).await.unwrap();
+    let report_failed = writer.patch_status::<Pod>(&low, json!({"phase": "Failed"}));
+    leader.0.send(Submit(vec![report_failed])).await.unwrap();
     let pods = leader.wait_for("pods/", 2, is_bound).await;
     assert_eq!(pods[0]["metadata"]["name"], "critical");
 }
 
-/// The node has 8 CPUs. Each pod of the RuntimeClass `heavy` uses 3 CPUs more than it requests.
+/// The scheduler counts the overhead of a pod's RuntimeClass. The node has 8 CPUs. Each pod of the RuntimeClass `heavy`
+/// uses 3 CPUs more than it requests, so the pod `big` does not fit.
 #[actix::test]
 async fn runtimeclass_overhead_and_runtimeclass_no_overhead() {
-    let leader = leader(&["n1"]).await;
+    let leader = leader_with_nodes(&["n1"]).await;
     let class = |name: &str| json!({"metadata": {"name": name}, "handler": "runc"});
     let mut heavy = class("heavy");
     heavy["overhead"] = json!({"podFixed": {"cpu": "3"}});
@@ -255,7 +261,7 @@ async fn runtimeclass_overhead_and_runtimeclass_no_overhead() {
     leader.create("pods", pod("big", "heavy", "6")).await;
     leader.create("pods", pod("one", "heavy", "4")).await;
     leader.create("pods", pod("two", "light", "1")).await;
-    leader.lead(&scheduler(&leader)).await;
+    leader.connect(&start_scheduler(&leader)).await;
     leader.wait_for("events/", 3, |_| true).await;
     let pods = leader.objects("pods/").await;
     let bound: Vec<bool> = pods.iter().map(is_bound).collect();

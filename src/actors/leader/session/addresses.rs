@@ -1,9 +1,9 @@
-//! [`Addresses`] checks the IP addresses that a worker reports for itself and its pods. Other nodes send traffic to
+//! [`AddressFilter`] checks the IP addresses that a worker reports for itself and its pods. Other nodes send traffic to
 //! these addresses. Without the check, a worker could make a member's Ingress proxy query the member's own cloud
 //! metadata service and return the response.
 //!
-//! This module does no I/O. A worker may report the address of another machine, because the leader cannot verify which
-//! machine owns an address.
+//! This module does no I/O. The check does not stop a worker from reporting the address of another machine, because the
+//! leader cannot verify which machine owns an address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,12 +13,13 @@ use kagero_pod_network::Range;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// A pod has at most one IPv4 and one IPv6 address. Every node stores all pods' addresses for NetworkPolicies.
+/// A pod has at most one IPv4 and one IPv6 address. The limit matters because every node stores all pods' addresses for
+/// NetworkPolicies.
 const POD_ADDRESSES_MAX: usize = 2;
 
-/// The addresses of one worker.
+/// Decides which addresses one worker may report.
 #[derive(Default)]
-pub(super) struct Addresses {
+pub(super) struct AddressFilter {
     /// The address at which the leader reached the worker.
     dialled_ip: Option<IpAddr>,
     /// The address ranges of the worker's own pods.
@@ -41,38 +42,39 @@ struct PodIp {
     ip: String,
 }
 
-/// Returns the IP address in `host:port`. Returns `None` if the host is a DNS name other than `localhost`.
-fn host(address: &str) -> Option<IpAddr> {
+/// Returns the IP address in `ip_of:port`. Returns `None` if the host is a DNS name other than `localhost`.
+fn ip_of(address: &str) -> Option<IpAddr> {
     let address = address.replace("localhost:", "127.0.0.1:");
     address.parse::<SocketAddr>().ok().map(|socket| socket.ip())
 }
 
-impl Addresses {
-    /// `address` is the worker's `host:port`. `own` lists the address ranges of the worker's pods, and `all` lists the
-    /// ranges of all pods. Both lists are separated by commas.
-    pub(super) fn new(address: &str, own: Option<&str>, all: Option<&str>) -> Self {
-        let ranges = |text: Option<&str>| -> Vec<Range> {
+impl AddressFilter {
+    /// `address` is the worker's `ip_of:port`. `own_cidrs` lists the address ranges of the worker's pods, and
+    /// `all_cidrs` lists the ranges of all pods. Both lists are separated by commas.
+    pub(super) fn new(address: &str, own_cidrs: Option<&str>, all_cidrs: Option<&str>) -> Self {
+        let parse_ranges = |text: Option<&str>| -> Vec<Range> {
             let texts = text.unwrap_or_default().split(',');
             texts.filter_map(|text| text.parse().ok()).collect()
         };
         Self {
-            dialled_ip: host(address),
-            own_ranges: ranges(own),
-            all_ranges: ranges(all),
+            dialled_ip: ip_of(address),
+            own_ranges: parse_ranges(own_cidrs),
+            all_ranges: parse_ranges(all_cidrs),
         }
     }
 
     /// Allows a worker to have a loopback address only if the leader's address is a loopback address too. Otherwise,
     /// reaching the worker on loopback proves nothing, because a NodePort forwards from loopback to other machines.
     pub(super) fn with_leader(mut self, leader: &str) -> Self {
-        let is_leader_local = host(leader).is_some_and(|leader| !is_remote_address(leader));
+        let is_leader_local = ip_of(leader).is_some_and(|leader| !is_remote_address(leader));
         self.dialled_ip = self
             .dialled_ip
             .filter(|ip| is_leader_local || is_remote_address(*ip));
         self
     }
 
-    /// Whether the worker or one of its pods can have this address.
+    /// Whether the worker or one of its pods can have this address. Allowed are the dialled address, the worker's pod
+    /// ranges, and any remote address (not loopback, link-local or similar) outside the ranges of all pods.
     pub(super) fn is_allowed(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_dialled = |ip: IpAddr| ip == address || (ip.is_loopback() && address.is_loopback());
@@ -83,7 +85,7 @@ impl Addresses {
     }
 
     /// Removes the node addresses that are not allowed. Moves the dialled address to the front, where an honest node
-    /// puts it. The order matters: nodes with the same first address count as one machine and share local connections.
+    /// puts it. The order matters, because nodes with the same first address are treated as running on one machine.
     pub(super) fn sanitize_node(&self, addresses: &mut Vec<IpAddr>) {
         addresses.retain(|address| self.is_allowed(*address));
         if let Some(dialled_ip) = self
@@ -130,7 +132,8 @@ mod tests {
 
     #[test]
     fn local_addresses_and_addresses_of_other_nodes_pods_are_removed() {
-        let addresses = Addresses::new("10.0.0.9:7443", Some("10.42.9.0/24"), Some("10.42.0.0/16"));
+        let addresses =
+            AddressFilter::new("10.0.0.9:7443", Some("10.42.9.0/24"), Some("10.42.0.0/16"));
         for (address, is_kept) in [
             ("10.42.9.5", true),
             ("10.0.0.9", true),
@@ -139,7 +142,7 @@ mod tests {
             ("127.0.0.1", false),
             ("169.254.169.254", false),
             ("::ffff:169.254.169.254", false),
-            ("168.63.129.16", false),
+            ("168.63.129.16", false), // Azure's second metadata service
             ("localhost", false),
         ] {
             for (field, value) in [
@@ -153,7 +156,7 @@ mod tests {
                 assert_eq!(status.get(field).is_some(), is_kept, "{address}");
             }
         }
-        let on_loopback = Addresses::new("127.0.0.1:7443", None, None);
+        let on_loopback = AddressFilter::new("127.0.0.1:7443", None, None);
         assert!(
             on_loopback.is_allowed(IpAddr::from([127_u8, 0, 0, 1])),
             "loopback should be allowed for a worker that was dialled on loopback"
@@ -164,14 +167,14 @@ mod tests {
     fn the_dialled_address_becomes_the_nodes_first_address() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let mut reported = vec![ip("169.254.169.254"), ip("10.0.0.1"), ip("10.0.0.9")];
-        Addresses::new("10.0.0.9:7443", None, None).sanitize_node(&mut reported);
+        AddressFilter::new("10.0.0.9:7443", None, None).sanitize_node(&mut reported);
         assert_eq!(reported, [ip("10.0.0.9"), ip("10.0.0.1")]);
     }
 
     #[test]
     fn loopback_is_allowed_only_if_the_leader_is_on_loopback() {
         let allows_loopback = |leader: &str| {
-            let addresses = Addresses::new("127.0.0.1:30080", None, None).with_leader(leader);
+            let addresses = AddressFilter::new("127.0.0.1:30080", None, None).with_leader(leader);
             addresses.is_allowed(IpAddr::from([127_u8, 0, 0, 1]))
         };
         assert!(allows_loopback("127.0.0.1:7443"));
@@ -182,7 +185,7 @@ mod tests {
     fn too_many_pod_addresses_are_removed() {
         let many = vec![json!({"ip": "172.17.0.2"}); POD_ADDRESSES_MAX + 1];
         let mut status = Bytes::from(json!({ "podIPs": many }).to_string());
-        Addresses::default().sanitize_pod_status(&mut status);
+        AddressFilter::default().sanitize_pod_status(&mut status);
         assert_eq!(&status[..], b"{}");
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps a Node's status in sync with the description that the node sends. An unchanged description is not written.
+//! Keeps a Node's status in sync with the description (capacity and health) that the node sends. An unchanged
+//! description is not written.
 
 use actix::prelude::*;
 use serde_json::json;
@@ -16,22 +17,23 @@ impl NodeSession {
     ) {
         let name = &self.target.name;
         if let Some(reported_ms) = description.wall_ms {
-            let now = self.actors.clock.wall();
-            self.clock
-                .compare(name, reported_ms, now, &self.actors.metrics);
+            let now = self.deps.clock.wall();
+            self.clock_skew
+                .compare(name, reported_ms, now, &self.deps.metrics);
         }
-        let mut status = node_status(name, &self.target.machine, description, &self.clock);
+        let mut status = node_status(name, &self.target.machine, description, &self.clock_skew);
         let is_ready = description.problem.is_none();
-        if self.ready.written == is_ready && self.last_status.as_ref() == Some(&status) {
+        if self.readiness.written == is_ready && self.last_status.as_ref() == Some(&status) {
             return;
         }
         let previous = self.last_status.replace(status.clone());
-        set_condition_times(&mut status, previous.as_ref(), &json!(self.now()));
-        if self.ready.written != is_ready {
-            status["conditions"][0]["lastTransitionTime"] = json!(self.now());
+        set_condition_times(&mut status, previous.as_ref(), &json!(self.now_text()));
+        if self.readiness.written != is_ready {
+            // The first condition is `Ready`.
+            status["conditions"][0]["lastTransitionTime"] = json!(self.now_text());
         }
-        self.ready.written = is_ready;
-        self.status = Some(status);
-        self.write(ctx);
+        self.readiness.written = is_ready;
+        self.pending_status = Some(status);
+        self.write_pending(ctx);
     }
 }

@@ -6,10 +6,11 @@ use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
 use crate::actors::protocol::wire::{FromDialler, ToNode};
 use crate::env::frames::{Outbox, SendError};
 
-/// The size of one part of an assignment, in bytes. Far below the frame limit, so that heartbeats never wait long.
+/// The size of one part of an assignment, in bytes. This is far below the size limit of a frame, so that heartbeats
+/// never wait long behind a part.
 pub(super) const PART_BYTES: usize = 1 << 20;
-/// The node is polled after this many frames of an assignment. Otherwise it could count as silent while it is still
-/// reading a large assignment.
+/// The node is polled after this many frames of an assignment. Otherwise the node could count as silent while it is
+/// still reading a large assignment.
 pub(super) const FRAMES_BETWEEN_POLLS: usize = 8;
 
 /// Sends the leader's messages over the connection, as fast as the connection accepts them.
@@ -22,7 +23,8 @@ pub(super) async fn send_frames(
         for frame in frames {
             match outbox.send_when_ready(&FromDialler::Link(frame)).await {
                 Ok(()) => {}
-                // No stored object is that large. Skip this frame, so that the node still receives the others.
+                // This should not happen, because stored objects are smaller than a frame. Skip this frame, so that
+                // the node still receives the others.
                 Err(error @ SendError::TooLarge { .. }) => {
                     tracing::error!(node, %error, "an object is too large to be sent to its node");
                 }
@@ -35,8 +37,8 @@ pub(super) async fn send_frames(
     }
 }
 
-/// Splits an assignment into frames of about [`PART_BYTES`]. The node applies the whole assignment when the last frame
-/// arrives.
+/// Splits an assignment into frames of about [`PART_BYTES`]. The parameters are the fields of `Assign`. The node
+/// applies the whole assignment when the last frame arrives.
 pub(super) fn split_into_frames(
     full: bool,
     maps: Vec<WireMap>,
@@ -47,7 +49,7 @@ pub(super) fn split_into_frames(
         .into_iter()
         .map(ToNode::Maps);
     let mut pods = split_by_size(upsert, |assignment| assignment.pod.len());
-    let last = pods.pop().unwrap_or_default();
+    let last_part = pods.pop().unwrap_or_default();
     let parts = maps.chain(pods.into_iter().map(ToNode::Part));
     let mut frames = Vec::new();
     for (index, part) in parts.enumerate() {
@@ -58,7 +60,7 @@ pub(super) fn split_into_frames(
     }
     frames.push(ToNode::Assign {
         full,
-        upsert: last,
+        upsert: last_part,
         remove,
     });
     frames

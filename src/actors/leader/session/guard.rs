@@ -1,5 +1,5 @@
-//! [`Guard`] checks the messages of a worker, because an attacker may control the worker. A worker may report only on
-//! the pods that the leader has sent to it.
+//! [`WorkerGuard`] checks the messages of a worker, because an attacker may control the worker. A worker may report
+//! only on the pods that the leader has sent to it.
 //!
 //! Messages of members are not checked: members have the cluster's secret, and could write everything themselves.
 
@@ -10,10 +10,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::Target;
-use super::addresses::Addresses;
+use super::addresses::AddressFilter;
 use crate::actors::protocol::node_messages::{HeldPod, NodeDescription, WireAssignment};
 use crate::actors::protocol::wire::ToLeader;
-use crate::env::network::{Network, Speaker};
+use crate::env::network::{Network, PeerRole};
 use crate::resource::ObjectKey;
 
 /// The size limit of a pod's status. A pod with the maximum of 256 containers needs about 200 KB.
@@ -23,9 +23,9 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 /// The size limit of pod updates queued for a worker. Above the limit, reconnecting and resending all pods is cheaper.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// The length limit of each string in a node's description. The limit is needed because every node stores the Node
-/// objects, and the state quota does not apply to them.
+/// objects, and Node objects do not count towards the size quota of the cluster's state.
 const TEXT_CHARS_MAX: usize = 1_024;
-/// The maximum number of addresses of a node. It needs one per address family.
+/// The maximum number of addresses of a node. An honest node has one address for IPv4 and one for IPv6.
 const ADDRESSES_MAX: usize = 4;
 /// The maximum number of containers per pod (regular, init and ephemeral) whose usage or status is kept.
 const CONTAINERS_MAX: usize = 768;
@@ -44,13 +44,14 @@ const CONDITIONS: [&str; 7] = [
 const NAME_BYTES_MAX: usize = 63;
 
 /// Validates one worker's messages on one connection.
-pub(super) struct Guard {
+pub(super) struct WorkerGuard {
     node: String,
+    /// Creates and verifies *seals*: signatures that tie a pod to a node.
     seals: Seals,
-    addresses: Addresses,
+    addresses: AddressFilter,
     /// The pods that were sent to the worker, by UID.
     pods: BTreeMap<String, ObjectKey>,
-    /// The worker has opened the session.
+    /// Whether the worker has opened the session.
     is_open: bool,
     /// The total size of the pods that the worker has reported from an earlier epoch.
     held_bytes: usize,
@@ -106,22 +107,23 @@ fn is_plausible(status: &[u8]) -> bool {
             .all(|condition| CONDITIONS.contains(&condition.r#type.as_str()))
 }
 
-impl Guard {
+impl WorkerGuard {
     /// Creates a guard for a worker. Returns `None` for a member.
     pub(super) fn for_worker(
-        speaker: &Speaker,
+        peer_role: &PeerRole,
         target: &Target,
         network: &dyn Network,
     ) -> Option<Self> {
-        let Speaker::Worker(worker) = speaker else {
+        let PeerRole::Worker(worker) = peer_role else {
             return None;
         };
         let secret = network
             .secret()
             .expect("a node that authenticated a worker has the secret");
-        let (own, all) = (target.pod_range.as_deref(), target.pod_cidr.as_deref());
+        let (own_cidrs, all_cidrs) = (target.pod_range.as_deref(), target.pod_cidr.as_deref());
         Some(Self {
-            addresses: Addresses::new(&target.address, own, all).with_leader(&target.leader),
+            addresses: AddressFilter::new(&target.address, own_cidrs, all_cidrs)
+                .with_leader(&target.leader),
             ..Self::new(&worker.node, Seals::new(&secret))
         })
     }
@@ -130,7 +132,7 @@ impl Guard {
         Self {
             node: node.to_owned(),
             seals,
-            addresses: Addresses::default(),
+            addresses: AddressFilter::default(),
             pods: BTreeMap::new(),
             is_open: false,
             held_bytes: 0,
@@ -138,8 +140,8 @@ impl Guard {
         }
     }
 
-    /// Remembers the pods that are sent to the worker, and adds a seal to each pod. After a recovery, the seal proves
-    /// that a leader assigned the pod to this worker.
+    /// Remembers the pods that are sent to the worker, and adds a seal to each pod. If `full` is true, `upsert`
+    /// replaces all earlier pods. After a recovery, the seal proves that a leader assigned the pod to this worker.
     pub(super) fn record_sent(
         &mut self,
         full: bool,
@@ -161,9 +163,9 @@ impl Guard {
         }
     }
 
-    /// Records pod updates that are sent while `queued` messages are waiting. Returns true if too many bytes are
-    /// queued. Each report of a worker causes an update for the same worker. So a worker that reports quickly and reads
-    /// slowly could fill the leader's memory.
+    /// Records the size of the `changed` pods, and returns whether too many bytes are queued for the worker. `queued`
+    /// is the number of messages in the queue. The limit is needed because each report of a worker causes an update for
+    /// the same worker. So a worker that reports quickly and reads slowly could fill the leader's memory.
     pub(super) fn is_behind(&mut self, queued: usize, changed: &[WireAssignment]) -> bool {
         let delivered = self.sent_sizes.len().saturating_sub(queued);
         self.sent_sizes.drain(..delivered);
@@ -173,17 +175,17 @@ impl Guard {
         bytes > QUEUED_BYTES_MAX
     }
 
-    fn owns(&self, uid: &str, namespace: &str, name: &str) -> bool {
-        let own = self.pods.get(uid);
-        own.is_some_and(|own| own.namespace == namespace && own.name == name)
+    fn is_assigned(&self, uid: &str, namespace: &str, name: &str) -> bool {
+        let key = self.pods.get(uid);
+        key.is_some_and(|key| key.namespace == namespace && key.name == name)
     }
 
     fn has_valid_seal(&self, held: &HeldPod) -> bool {
         self.seals.verify(&held.seal, &self.node, &held.pod)
     }
 
-    /// Counts a pod that the worker reports from an earlier epoch. Returns whether the total is within the limit.
-    fn count_held_pod(&mut self, held: &HeldPod) -> bool {
+    /// Adds the size of a pod from an earlier epoch to the total. Returns whether the pod is within the size limits.
+    fn add_to_held_bytes(&mut self, held: &HeldPod) -> bool {
         self.held_bytes += held.uid.len() + held.pod.len() + held.status.len();
         self.held_bytes <= HELD_BYTES_MAX && held.status.len() <= STATUS_BYTES_MAX
     }
@@ -218,17 +220,17 @@ impl Guard {
 
     /// Removes the parts of a message that the worker is not allowed to report.
     pub(super) fn filter(&mut self, message: ToLeader) -> ToLeader {
-        let received = entry_count(&message);
+        let received_count = entry_count(&message);
         let accepted = match message {
             ToLeader::Holds(mut pods) => {
-                pods.retain(|pod| self.has_valid_seal(pod) && self.count_held_pod(pod));
+                pods.retain(|pod| self.has_valid_seal(pod) && self.add_to_held_bytes(pod));
                 for pod in &mut pods {
                     self.addresses.sanitize_pod_status(&mut pod.status);
                 }
                 ToLeader::Holds(pods)
             }
             ToLeader::Reports(mut reports) => {
-                reports.retain(|pod| self.owns(&pod.uid, &pod.namespace, &pod.name));
+                reports.retain(|pod| self.is_assigned(&pod.uid, &pod.namespace, &pod.name));
                 reports.retain(|pod| pod.status.len() <= STATUS_BYTES_MAX);
                 reports.retain(|pod| pod.gone || is_plausible(&pod.status));
                 for pod in &mut reports {
@@ -237,20 +239,20 @@ impl Guard {
                 ToLeader::Reports(reports)
             }
             ToLeader::Notes(mut notes) => {
-                notes.retain(|pod| self.owns(&pod.uid, &pod.namespace, &pod.name));
+                notes.retain(|pod| self.is_assigned(&pod.uid, &pod.namespace, &pod.name));
                 ToLeader::Notes(notes)
             }
             ToLeader::Opened(description) if !self.is_open => {
                 self.is_open = true;
                 ToLeader::Opened(self.sanitize(description))
             }
-            // Each `Opened` makes the leader send all pods and Secrets, so only the first one counts.
+            // Each `Opened` makes the leader send all pods and Secrets, so a repeated `Opened` is treated as `Alive`.
             ToLeader::Opened(description) | ToLeader::Alive(description) => {
                 ToLeader::Alive(self.sanitize(description))
             }
             ToLeader::Refused(_) | ToLeader::Evicting(_) => message,
         };
-        let dropped = received - entry_count(&accepted);
+        let dropped = received_count - entry_count(&accepted);
         if dropped > 0 {
             // This is not always an attack: the leader may have removed the pod from the node a moment ago.
             tracing::info!(
@@ -286,9 +288,9 @@ mod tests {
     use super::*;
     use crate::actors::protocol::node_messages::{PodNote, PodReport};
 
-    fn guard(node: &str) -> Guard {
+    fn guard(node: &str) -> WorkerGuard {
         let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
-        Guard::new(node, Seals::new(&secret))
+        WorkerGuard::new(node, Seals::new(&secret))
     }
 
     fn assignment(uid: &str, name: &str) -> WireAssignment {
@@ -310,6 +312,7 @@ mod tests {
             &[],
         );
         guard.record_sent(false, &mut [], &["2".to_owned()]);
+        // Pairs of UID and name. Only the first pair matches a pod that the worker still has.
         let pods = [("1", "web"), ("1", "db"), ("2", "old"), ("3", "db")];
         let reports = pods.map(|(uid, name)| PodReport {
             namespace: "a".to_owned(),
@@ -347,7 +350,7 @@ mod tests {
             status: bytes::Bytes::new(),
             seal: assigned.seal,
         };
-        let invented = HeldPod {
+        let forged = HeldPod {
             pod: json!({ "spec": { "volumes": [{ "secret": { "secretName": "db" } }] } })
                 .to_string()
                 .into(),
@@ -356,7 +359,7 @@ mod tests {
         let filter =
             |node: &str, pod: &HeldPod| guard(node).filter(ToLeader::Holds(vec![pod.clone()]));
         assert_eq!(entry_count(&filter("spot-1", &held)), 1);
-        assert_eq!(entry_count(&filter("spot-1", &invented)), 0);
+        assert_eq!(entry_count(&filter("spot-1", &forged)), 0);
         assert_eq!(
             entry_count(&filter("spot-2", &held)),
             0,

@@ -6,18 +6,19 @@ use std::time::Duration;
 use actix::Addr;
 use tokio::time::{Instant, sleep_until};
 
-use super::{NodeSession, Received, SessionClosed};
+use super::{ConnectionClosed, NodeSession, Received};
 use crate::actors::protocol::wire::{FromListener, ToLeader};
 use crate::env::frames::Inbox;
 
 /// The rate limit for a worker's messages. Starting a pod causes about five messages.
 const MESSAGES_PER_SECOND: u32 = 250;
-/// A large message counts as one extra message for every `MESSAGE_BYTES` of pod data. This allows 1 MB per second.
+/// A large message counts as one extra message for every `MESSAGE_BYTES` of pod data. With [`MESSAGES_PER_SECOND`],
+/// this allows 1 MB per second.
 const MESSAGE_BYTES: usize = 4 << 10;
 /// The assumed size of each list entry in a message, in bytes.
 const ENTRY_BYTES: usize = 64;
 
-/// Listens until the connection ends.
+/// Forwards the node's messages to the session until the connection ends.
 pub(super) async fn listen(
     mut inbox: Inbox<FromListener>,
     session: Addr<NodeSession>,
@@ -27,10 +28,10 @@ pub(super) async fn listen(
     let reason = loop {
         match inbox.next().await {
             Some(Ok(FromListener::Link(message))) => {
-                let weight = weight(&message);
+                let cost = message_cost(&message);
                 session.do_send(Received(message));
                 if is_worker {
-                    limiter.throttle(weight).await;
+                    limiter.throttle(cost).await;
                 }
             }
             Some(Ok(_)) => break "an unexpected frame".to_owned(),
@@ -38,11 +39,11 @@ pub(super) async fn listen(
             None => break "closed".to_owned(),
         }
     };
-    session.do_send(SessionClosed(reason));
+    session.do_send(ConnectionClosed(reason));
 }
 
 /// Returns the cost of a message for the rate limit: 1 for a small message, and more for a large message.
-fn weight(message: &ToLeader) -> u32 {
+fn message_cost(message: &ToLeader) -> u32 {
     let bytes: usize = match message {
         ToLeader::Holds(pods) => pods
             .iter()
@@ -76,7 +77,7 @@ impl RateLimiter {
         }
     }
 
-    /// Counts messages, and waits if they came too quickly.
+    /// Adds `messages` to the count. If the rate limit is reached, waits until the average rate is within the limit.
     async fn throttle(&mut self, messages: u32) {
         self.messages += messages;
         if self.messages >= MESSAGES_PER_SECOND {

@@ -1,5 +1,5 @@
-//! Writes an Event for each note (a short message about a pod) that a node sends. Notes are lost if the leader changes
-//! at that moment. The loss is acceptable, because an Event is only a hint for people.
+//! Writes an Event for each note (a short message about a pod) that a node sends. A note is lost if the leader changes
+//! before the Event is written. The loss is acceptable, because an Event is only a hint for people.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -11,7 +11,7 @@ use crate::control::{EventSource, Level, event};
 impl NodeSession {
     /// Writes an Event for each note. Skips the note if its pod has already had too many Events.
     pub(super) fn write_events(&mut self, notes: Vec<PodNote>) {
-        let wall = self.actors.clock.wall();
+        let wall = self.deps.clock.wall();
         let mut events = Vec::new();
         for note in notes.into_iter().take(SUBMIT_REQUESTS_MAX) {
             let meta = ObjectMeta {
@@ -31,7 +31,7 @@ impl NodeSession {
             } else {
                 Level::Normal
             };
-            let entropy = &mut self.actors.entropy;
+            let entropy = &mut self.deps.entropy;
             events.push(event(
                 source,
                 level,
@@ -43,9 +43,9 @@ impl NodeSession {
         }
         let events = self
             .event_filter
-            .retain_allowed(events, self.actors.clock.now());
+            .retain_allowed(events, self.deps.clock.now());
         if !events.is_empty() {
-            self.actors.submit.do_send(Submit(events));
+            self.deps.submit.do_send(Submit(events));
         }
     }
 }

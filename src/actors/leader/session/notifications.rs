@@ -25,8 +25,8 @@ pub(in crate::actors) struct NodeReplied {
     pub(in crate::actors) name: String,
     /// The id of the node's current process (its incarnation).
     pub(in crate::actors) id: PeerId,
-    /// The machine's boot id and the node's address. A restarted process can find the containers of the previous
-    /// process only if both processes have the same `home`.
+    /// Identifies where the process runs, by the machine's boot id and the node's address. A restarted process can find
+    /// the containers of the previous process only if both processes have the same `home`.
     pub(in crate::actors) home: String,
     /// The sequence number that the node gave the reply.
     pub(in crate::actors) number: u64,

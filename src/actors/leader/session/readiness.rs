@@ -16,28 +16,32 @@ pub(super) struct Readiness {
     pub(super) stored: bool,
 }
 
-/// The stored Ready condition has changed.
+/// The stored Ready condition has changed. The value says whether the Node is ready now.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Stored(pub(crate) bool);
+pub(crate) struct StoredReadinessChanged(pub(crate) bool);
 
 impl NodeSession {
     /// If the stored condition differs from the written condition, makes the session write the node's next description
     /// even if the description is unchanged. Does nothing while a write is pending.
-    pub(super) fn compare_with_store(&mut self) {
-        let is_idle = !self.is_writing && self.status.is_none();
-        if is_idle && self.ready.written != self.ready.stored {
-            self.ready.written = self.ready.stored;
+    pub(super) fn repair_ready_condition(&mut self) {
+        let is_idle = !self.is_writing && self.pending_status.is_none();
+        if is_idle && self.readiness.written != self.readiness.stored {
+            self.readiness.written = self.readiness.stored;
             self.last_status = None;
         }
     }
 }
 
-impl Handler<Stored> for NodeSession {
+impl Handler<StoredReadinessChanged> for NodeSession {
     type Result = ();
 
-    fn handle(&mut self, Stored(ready): Stored, _: &mut Self::Context) {
-        self.ready.stored = ready;
-        self.compare_with_store();
+    fn handle(
+        &mut self,
+        StoredReadinessChanged(ready): StoredReadinessChanged,
+        _: &mut Self::Context,
+    ) {
+        self.readiness.stored = ready;
+        self.repair_ready_condition();
     }
 }

@@ -1,6 +1,6 @@
 //! When a node reports that its machine will be terminated, this module records the deadline in the Node object.
 //!
-//! The controllers and the membership keeper read the deadline from the Node object.
+//! The controllers and the `Membership` actor read the deadline from the Node object.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::{NodeSession, RETRY_DELAY_MS, is_retryable};
 use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::registration::announce;
+use crate::actors::protocol::registration::announce_termination;
 use crate::resource::Request;
 use crate::resource::cache::nodes::TerminationNotice;
 
@@ -17,20 +17,24 @@ use crate::resource::cache::nodes::TerminationNotice;
 const DEADLINE_TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
 
 impl NodeSession {
-    /// Handles a node's report that its machine will be terminated in `in_ms` milliseconds. `None` means that the
-    /// termination was cancelled.
-    pub(super) fn on_notice(&mut self, in_ms: Option<u64>, ctx: &mut Context<Self>) {
-        let now = self.actors.clock.wall();
+    /// Handles a node's report that its machine will be terminated in `remaining_ms` milliseconds. `None` means that
+    /// the termination was cancelled.
+    pub(super) fn on_termination_notice(
+        &mut self,
+        remaining_ms: Option<u64>,
+        ctx: &mut Context<Self>,
+    ) {
+        let now = self.deps.clock.wall();
         let deadline_after = |ms| now.checked_add(Duration::from_millis(ms));
-        let deadline = in_ms.map(|ms| deadline_after(ms).unwrap_or(Timestamp::MAX));
-        let is_unchanged = match (self.notice, deadline) {
+        let deadline = remaining_ms.map(|ms| deadline_after(ms).unwrap_or(Timestamp::MAX));
+        let is_unchanged = match (self.terminates_at, deadline) {
             (Some(old), Some(new)) => old.duration_since(new).abs() < DEADLINE_TOLERANCE,
             (old, new) => old == new,
         };
         if is_unchanged {
             return;
         }
-        self.notice = deadline;
+        self.terminates_at = deadline;
         let node = self.target.name.clone();
         let notice = deadline.map(|deadline| TerminationNotice {
             incarnation: self.target.id.to_string(),
@@ -42,7 +46,10 @@ impl NodeSession {
             ?deadline,
             "a node announced, moved or withdrew its termination"
         );
-        let (request, submit) = (announce(&node, notice.as_ref()), &self.actors.submit);
+        let (request, submit) = (
+            announce_termination(&node, notice.as_ref()),
+            &self.deps.submit,
+        );
         let writing = write_with_retries(request, submit.clone(), node).into_actor(self);
         let previous = self.notice_task.replace(ctx.spawn(writing));
         if let Some(previous) = previous {
@@ -54,7 +61,7 @@ impl NodeSession {
 /// Retries a write until it succeeds, fails permanently, or the session ends.
 async fn write_with_retries(request: Request, submit: Recipient<Submit>, node: String) {
     loop {
-        // No answer means that the node is stopping.
+        // No answer means that the leader's own node is stopping.
         let Ok(replies) = submit.send(Submit(vec![request.clone()])).await else {
             return;
         };

@@ -9,16 +9,17 @@ use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::protocol::dial::{AcceptedConnection, greet};
 use crate::actors::protocol::node_messages::NodeDescription;
 use crate::actors::protocol::wire::{FromDialler, FromListener};
-use crate::actors::test_leader::Handle;
-use crate::actors::testing::network::Wires;
+use crate::actors::test_leader::LeaderHandle;
+use crate::actors::testing::network::TestNet;
 use crate::control::{Controller, NodeLifecycle};
 use crate::env::clock::SystemClock;
 use crate::env::frames::FRAME_BYTES_MAX;
 use crate::env::network::Listener;
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
 const ADDRESS: &str = "[fd00::1]:7443";
 
+/// Ignores the messages that a session sends to other actors.
 struct DispatcherStub;
 
 impl Actor for DispatcherStub {
@@ -59,21 +60,24 @@ fn target() -> Target {
         cluster: ClusterId { id: 1, epoch: 0 },
         term: 1,
         ready: false,
-        notice: None,
+        terminates_at: None,
     }
 }
 
 /// Starts a session. Also returns a listener at the node's address, with which the test acts as the node.
-async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
-    session_with(leader, target()).await
+async fn start_session(leader: &LeaderHandle) -> (Addr<NodeSession>, Box<dyn Listener>) {
+    start_session_with(leader, target()).await
 }
 
-async fn session_with(leader: &Handle, target: Target) -> (Addr<NodeSession>, Box<dyn Listener>) {
-    let wires = Wires::default();
-    let listener = wires.network().listen(ADDRESS).await.unwrap();
+async fn start_session_with(
+    leader: &LeaderHandle,
+    target: Target,
+) -> (Addr<NodeSession>, Box<dyn Listener>) {
+    let net = TestNet::default();
+    let listener = net.network().listen(ADDRESS).await.unwrap();
     let stub = DispatcherStub.start();
-    let actors = SessionActors {
-        network: wires.network(),
+    let deps = SessionDependencies {
+        network: net.network(),
         clock: Rc::new(SystemClock::new()),
         entropy: Entropy::from_seed(1),
         submit: leader.0.clone().recipient(),
@@ -82,7 +86,7 @@ async fn session_with(leader: &Handle, target: Target) -> (Addr<NodeSession>, Bo
         last_contact: stub.recipient(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
-    (NodeSession::new(target, actors).start(), listener)
+    (NodeSession::new(target, deps).start(), listener)
 }
 
 async fn accept(listener: &mut Box<dyn Listener>) -> AcceptedConnection {
@@ -112,26 +116,27 @@ fn pod(uid: usize, bytes: usize) -> WireAssignment {
 #[actix::test]
 async fn an_unresponsive_connection_is_replaced_before_the_node_counts_as_silent() {
     tokio::time::pause();
-    let leader = Handle::start();
-    let (_session, mut listener) = session(&leader).await;
+    let leader = LeaderHandle::start();
+    let (_session, mut listener) = start_session(&leader).await;
     let start = Instant::now();
     let mut first = accept(&mut listener).await;
     assert!(matches!(receive(&mut first).await, ToNode::Open { .. }));
-    // The connection stays open and alive, but no message is ever sent over it.
+    // The first connection stays open, but the node never answers on it.
     let mut second = accept(&mut listener).await;
     assert!(matches!(receive(&mut second).await, ToNode::Open { .. }));
     assert!(start.elapsed() < Duration::from_millis(SILENCE_NOT_READY_MS));
 }
 
+/// The session expects a worker, but a member answers at that address.
 #[actix::test]
 async fn a_worker_at_a_members_address_is_dialled_less_and_less_often() {
     tokio::time::pause();
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     let worker = Target {
         token: Some("spot".into()),
         ..target()
     };
-    let (_session, mut listener) = session_with(&leader, worker).await;
+    let (_session, mut listener) = start_session_with(&leader, worker).await;
     let (start, mut connections) = (Instant::now(), Vec::new());
     while start.elapsed() < Duration::from_secs(100) {
         connections.push(listener.accept().await.unwrap());
@@ -143,8 +148,8 @@ async fn a_worker_at_a_members_address_is_dialled_less_and_less_often() {
 async fn an_assignment_larger_than_a_frame_is_sent_in_parts() {
     const PODS: usize = 40;
     tokio::time::pause();
-    let leader = Handle::start();
-    let (session, mut listener) = session(&leader).await;
+    let leader = LeaderHandle::start();
+    let (session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
     session.do_send(Assign {
@@ -174,8 +179,8 @@ async fn an_assignment_larger_than_a_frame_is_sent_in_parts() {
 #[actix::test]
 async fn a_pod_too_large_for_a_frame_does_not_end_the_session() {
     tokio::time::pause();
-    let leader = Handle::start();
-    let (session, mut listener) = session(&leader).await;
+    let leader = LeaderHandle::start();
+    let (session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
     session.do_send(Assign {
@@ -196,7 +201,7 @@ async fn send(node: &AcceptedConnection, message: ToLeader) {
     node.outbox.send_when_ready(&frame).await.unwrap();
 }
 
-/// A node's description.
+/// A node's description. With a `problem`, the node is not ready.
 fn description(problem: Option<&str>) -> NodeDescription {
     NodeDescription {
         problem: problem.map(str::to_owned),
@@ -206,7 +211,7 @@ fn description(problem: Option<&str>) -> NodeDescription {
 
 #[actix::test]
 async fn pods_become_ready_again_when_their_node_becomes_ready_again() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     let metadata = json!({"name": "default"});
     leader
         .create("namespaces", json!({"metadata": metadata}))
@@ -224,8 +229,8 @@ async fn pods_become_ready_again_when_their_node_becomes_ready_again() {
     let submit = leader.0.clone().recipient();
     let clock = Rc::new(SystemClock::new());
     let host = ControllerHost::new(controllers, submit, clock, Entropy::from_seed(2)).start();
-    leader.lead(&host).await;
-    let (_session, mut listener) = session(&leader).await;
+    leader.connect(&host).await;
+    let (_session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
     let has_condition = |kind: &'static str, status: &'static str| {
@@ -266,11 +271,11 @@ async fn pods_become_ready_again_when_their_node_becomes_ready_again() {
 
 #[actix::test]
 async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     leader
         .create("nodes", json!({"metadata": {"name": "n1"}}))
         .await;
-    let (_session, mut listener) = session(&leader).await;
+    let (_session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
     for problem in [None, Some("no answer")] {
@@ -291,29 +296,29 @@ async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
 
 #[actix::test]
 async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     let annotations = json!({"kagero.dev/incarnation": PeerId(1).to_string()});
     let metadata = json!({"name": "n1", "annotations": annotations});
     leader.create("nodes", json!({"metadata": metadata})).await;
-    let (_session, mut listener) = session(&leader).await;
+    let (_session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
     let notice_of = |node: &Value| {
         let node: k8s_openapi::api::core::v1::Node = serde_json::from_value(node.clone()).unwrap();
-        crate::resource::cache::nodes::eviction(&node)
+        crate::resource::cache::nodes::termination_notice_of(&node)
     };
     send(&node, ToLeader::Evicting(Some(30_000))).await;
     let stored_nodes = leader
         .wait_for("nodes/", 1, |n| notice_of(n).is_some())
         .await;
     let first = notice_of(&stored_nodes[0]).unwrap();
-    let notice = first.deadline.duration_since(first.since);
-    assert_eq!(notice.as_millis(), 30_000);
+    let notice_period = first.deadline.duration_since(first.since);
+    assert_eq!(notice_period.as_millis(), 30_000);
     // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
     send(&node, ToLeader::Evicting(Some(29_000))).await;
     send(&node, ToLeader::Evicting(Some(120_000))).await;
     let has_moved =
-        |node: &Value| notice_of(node).is_some_and(|now| now.deadline != first.deadline);
+        |node: &Value| notice_of(node).is_some_and(|new| new.deadline != first.deadline);
     let stored_nodes = leader.wait_for("nodes/", 1, has_moved).await;
     let later = notice_of(&stored_nodes[0]).unwrap().deadline;
     assert!(later.duration_since(first.deadline).as_secs() > 80);
@@ -330,15 +335,16 @@ fn a_small_or_empty_assignment_is_one_assign_frame() {
         matches!(&small[..], [ToNode::Assign { full: false, upsert, remove }]
         if upsert.len() == 1 && remove.len() == 1)
     );
-    let none = split_into_frames(true, Vec::new(), Vec::new(), Vec::new());
-    assert!(matches!(&none[..], [ToNode::Assign { full: true, .. }]));
+    let empty = split_into_frames(true, Vec::new(), Vec::new(), Vec::new());
+    assert!(matches!(&empty[..], [ToNode::Assign { full: true, .. }]));
 }
 
 /// A frame that is too large is never sent, so the node would receive an incomplete assignment.
 #[test]
-fn deleted_maps_count_towards_the_frame_size() {
+fn deleted_config_maps_count_towards_the_frame_size() {
+    // Each name has the maximum length of 253 characters.
     let deleted_map = |n| WireMap {
-        read: Read::ConfigMap(ObjectKey::new("default", format!("{n:0253}"))),
+        read: ReadTarget::ConfigMap(ObjectKey::new("default", format!("{n:0253}"))),
         object: None,
     };
     let maps = (0..20_000).map(deleted_map).collect();
@@ -358,18 +364,18 @@ fn deleted_maps_count_towards_the_frame_size() {
 #[actix::test]
 async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
     tokio::time::pause();
-    let leader = Handle::start();
-    let (session, mut listener) = session(&leader).await;
+    let leader = LeaderHandle::start();
+    let (session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
     let large = Bytes::from(vec![0; PART_BYTES / 2 + 1]);
     let map = |n: usize| WireMap {
-        read: Read::ConfigMap(ObjectKey::new("default", n.to_string())),
+        read: ReadTarget::ConfigMap(ObjectKey::new("default", n.to_string())),
         object: Some(large.clone()),
     };
     session.do_send(Assign {
         full: true,
-        maps: (0..=MESSAGES_MAX).map(map).collect(),
+        maps: (0..=QUEUED_MESSAGES_MAX).map(map).collect(),
         upsert: vec![pod(1, 1)],
         remove: Vec::new(),
         poll: false,
@@ -386,20 +392,25 @@ async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(maps, MESSAGES_MAX + 1);
-    assert!(polls >= MESSAGES_MAX / FRAMES_BETWEEN_POLLS, "{polls}");
+    assert_eq!(maps, QUEUED_MESSAGES_MAX + 1);
+    assert!(
+        polls >= QUEUED_MESSAGES_MAX / FRAMES_BETWEEN_POLLS,
+        "{polls}"
+    );
 }
 
 #[actix::test]
 async fn a_node_with_clock_skew_stays_ready_and_has_a_clock_skew_condition() {
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     let new_node = json!({"metadata": {"name": "n1"}});
     leader.create("nodes", new_node).await;
-    let (_session, mut listener) = session(&leader).await;
+    let (_session, mut listener) = start_session(&leader).await;
     let node = accept(&mut listener).await;
-    for (ahead_ms, expected) in [(86_400_000, "True"), (0, "False"), (-86_400_000, "True")] {
+    let day_ms = 86_400_000;
+    for (ahead_ms, expected) in [(day_ms, "True"), (0, "False"), (-day_ms, "True")] {
         let mut reported = description(None);
         reported.wall_ms = Some(SystemClock::new().wall().as_millisecond() + ahead_ms);
+        // The leader reports a skew only after two measurements.
         send(&node, ToLeader::Alive(reported.clone())).await;
         send(&node, ToLeader::Alive(reported)).await;
         let has_condition = move |node: &Value| {

@@ -29,8 +29,8 @@ impl Handler<FindApis> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
     fn handle(&mut self, _: FindApis, _: &mut Self::Context) -> Self::Result {
-        let lookup = self.find_replicas();
-        Box::pin(async move { lookup.await.map_or_else(Vec::new, |replica| replica.apis) })
+        let lookup = self.find_node_that_knows_replicas();
+        Box::pin(async move { lookup.await.map_or_else(Vec::new, |identity| identity.apis) })
     }
 }
 
@@ -38,40 +38,37 @@ impl Handler<FindReplicas> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
     fn handle(&mut self, _: FindReplicas, _: &mut Self::Context) -> Self::Result {
-        let lookup = self.find_replicas();
+        let lookup = self.find_node_that_knows_replicas();
         Box::pin(async move {
             lookup
                 .await
-                .map_or_else(Vec::new, |replica| replica.replicas)
+                .map_or_else(Vec::new, |identity| identity.replicas)
         })
     }
 }
 
 impl Joiner {
     /// Returns the identity of the first node whose answer lists replicas.
-    fn find_replicas(&self) -> impl Future<Output = Option<Identity>> + use<> {
-        let (rpc_client, own_api) = (
-            self.rpc_client.clone(),
-            self.introduction.contact.api.clone(),
-        );
-        let own = self.introduction.id;
+    fn find_node_that_knows_replicas(&self) -> impl Future<Output = Option<Identity>> + use<> {
+        let (rpc_client, own_api) = (self.rpc_client.clone(), self.config.contact.api.clone());
+        let own_id = self.config.id;
         let last_leader = self.last_leader.iter().filter(|leader| !leader.is_empty());
-        let known: BTreeSet<String> = last_leader
-            .chain(&self.introduction.seeds)
-            .cloned()
-            .collect();
+        let first_addresses: BTreeSet<String> =
+            last_leader.chain(&self.config.seeds).cloned().collect();
         async move {
             let query = |address: String| {
                 let rpc_client = rpc_client.clone();
                 async move { ask_identity(&rpc_client, &address).await }
             };
-            let mut answers: FuturesUnordered<_> = known.iter().cloned().map(query).collect();
-            let mut queried = known;
+            let mut answers: FuturesUnordered<_> =
+                first_addresses.iter().cloned().map(query).collect();
+            let mut queried = first_addresses;
             while let Some(answer) = answers.next().await {
                 let Some(mut identity) = answer else { continue };
-                // Skip this node's own API address. By default all machines use the same one, which leads back here.
+                // Skip this node's own API address. By default, all machines report the same API address, and a
+                // request to that address would reach this node again.
                 identity.apis.retain(|api| *api != own_api);
-                if identity.id != own && !identity.apis.is_empty() {
+                if identity.id != own_id && !identity.apis.is_empty() {
                     return Some(identity);
                 }
                 if let Some(leader) = identity.leader

@@ -36,68 +36,70 @@ impl Joiner {
         seeds: Option<&BTreeMap<String, Identity>>,
         ctx: &mut Context<Self>,
     ) {
-        let may_vote = self.introduction.contact.may_vote;
+        let may_vote = self.config.contact.may_vote;
         if seeds.is_none() && !may_vote {
             tracing::error!("--init needs a node that may vote");
-            self.busy = false;
+            self.is_busy = false;
             return;
         }
-        if let (Some(identities), Some(_)) = (seeds, &self.bootstrap) {
+        if let (Some(identities), Some(_)) = (seeds, &self.new_cluster) {
             return self.form_cluster(identities, None, ctx);
         }
-        if self.begin_from_archive(ctx) {
+        if self.advance_restore(ctx) {
             return;
         }
         if let Some(identities) = seeds {
             return self.form_cluster(identities, None, ctx);
         }
         self.bootstrap_alone(None);
-        self.busy = false;
+        self.is_busy = false;
     }
 
-    /// Bootstraps a cluster of this node alone.
+    /// Bootstraps a cluster of this node alone. If `cluster` is `None`, the cluster gets a random id.
     pub(super) fn bootstrap_alone(&mut self, cluster: Option<ClusterId>) {
-        let own_seed = (self.introduction.id, self.introduction.contact.clone());
+        let own_seed = (self.config.id, self.config.contact.clone());
         let configuration = first_configuration([own_seed].into_iter().collect(), 1);
-        let cluster = cluster.unwrap_or_else(|| self.fresh_cluster());
+        let cluster = cluster.unwrap_or_else(|| self.random_cluster_id());
         self.enter_cluster(cluster, Some(configuration));
     }
 
-    fn fresh_cluster(&mut self) -> ClusterId {
+    fn random_cluster_id(&mut self) -> ClusterId {
         let id = self.entropy.next_u64();
         ClusterId { id, epoch: 0 }
     }
 
-    /// Asks all other seeds to belong to a new cluster of all seeds.
+    /// Asks all other seeds to join a new cluster of all seeds. Continues the current attempt, if there is one.
+    /// Otherwise the new cluster gets the id `cluster`, or a random id.
     pub(super) fn form_cluster(
         &mut self,
         identities: &BTreeMap<String, Identity>,
         cluster: Option<ClusterId>,
         ctx: &mut Context<Self>,
     ) {
-        let attempt = self.bootstrap.clone();
+        let attempt = self.new_cluster.clone();
         let (cluster, configuration) = attempt.unwrap_or_else(|| {
-            // A worker at a seed's address may report a voter's id. Sort the voters last, so that their entries win.
+            // A worker at a seed's address may report a voter's id. Sort the voters last, so that they overwrite such a
+            // worker when the seeds are collected into a map.
             let mut seeds: Vec<_> = identities.values().collect();
             seeds.sort_by_key(|identity| identity.contact.may_vote);
             let seeds = seeds
                 .into_iter()
                 .map(|identity| (identity.id, identity.contact.clone()));
-            let wanted = self.introduction.voters_wanted;
+            let wanted = self.config.voters_wanted;
             let configuration = first_configuration(seeds.collect(), wanted);
-            let cluster = cluster.unwrap_or_else(|| self.fresh_cluster());
+            let cluster = cluster.unwrap_or_else(|| self.random_cluster_id());
             (cluster, configuration)
         });
         if configuration.voters.is_empty() {
             tracing::error!("none of the seeds may vote; a cluster needs a voter");
-            self.busy = false;
+            self.is_busy = false;
             return;
         }
-        self.bootstrap = Some((cluster, configuration.clone()));
-        let own = self.introduction.id;
+        self.new_cluster = Some((cluster, configuration.clone()));
+        let own = self.config.id;
         let requests = self.send_form_requests(identities, cluster, &configuration);
         let me = ctx.address();
-        let bootstrap = async move {
+        let collect_replies = async move {
             let mut accepted = BTreeSet::from([own]);
             let replies = requests.await;
             accepted.extend(replies.accepted);
@@ -108,17 +110,17 @@ impl Joiner {
                 vetoed: replies.vetoed,
             });
         };
-        ctx.spawn(bootstrap.into_actor(self));
+        ctx.spawn(collect_replies.into_actor(self));
     }
 
-    /// Asks these nodes, except this one, to belong to a cluster.
+    /// Asks these nodes, except this node, to join a new cluster.
     fn send_form_requests(
         &self,
         identities: &BTreeMap<String, Identity>,
         cluster: ClusterId,
         configuration: &Configuration,
     ) -> impl Future<Output = FormReplies> + use<> {
-        let own = self.introduction.id;
+        let own = self.config.id;
         let others = identities.iter().filter(|(_, identity)| identity.id != own);
         let others = others.map(|(address, identity)| (identity.id, address.clone()));
         let (rpc_client, others) = (self.rpc_client.clone(), others.collect());
@@ -128,18 +130,18 @@ impl Joiner {
     /// Forwards the request for a new cluster to the other seeds until a leader connects. The bootstrapping seed may
     /// die before it has reached all seeds. Forwarding cannot create a second cluster, because every node forwards the
     /// same configuration, and a process starts Raft with that configuration at most once.
-    pub(super) fn forward_bootstrap(
+    pub(super) fn forward_new_cluster(
         &mut self,
         identities: &BTreeMap<String, Identity>,
         ctx: &mut Context<Self>,
     ) {
-        let Some((cluster, configuration)) = self.bootstrap.clone() else {
+        let Some((cluster, configuration)) = self.new_cluster.clone() else {
             return;
         };
-        let missing = |(_, identity): &(&String, &Identity)| {
+        let is_missing = |(_, identity): &(&String, &Identity)| {
             identity.cluster.is_none() && configuration.contacts.contains_key(&identity.id)
         };
-        let missing = identities.iter().filter(missing);
+        let missing = identities.iter().filter(is_missing);
         let missing = missing.map(|(address, identity)| (address.clone(), identity.clone()));
         let requests = self.send_form_requests(&missing.collect(), cluster, &configuration);
         ctx.spawn(requests.into_actor(self).map(|_, _, _| ()));
@@ -153,7 +155,7 @@ impl Joiner {
         identities: &BTreeMap<String, Identity>,
         configuration: &Configuration,
     ) {
-        let all_answered = all_have_answered(&self.introduction.seeds, identities);
+        let all_answered = all_have_answered(&self.config.seeds, identities);
         let own = self.cluster();
         let is_available =
             |identity: &&Identity| identity.cluster.is_none() || identity.cluster == own;
@@ -188,11 +190,12 @@ impl Handler<BootstrapEnded> for Joiner {
         }: BootstrapEnded,
         _: &mut Self::Context,
     ) {
-        self.busy = false;
+        self.is_busy = false;
         if vetoed && self.cluster().is_none() {
-            // Treat the veto like contact from a leader, so that a seed that has accepted cannot make this node join.
+            // Treat the refusal like contact from a leader with an unknown address. Otherwise a seed that has accepted
+            // the new cluster could forward it to this node, and this node would join.
             tracing::warn!("a seed knows of a living cluster: no new one is bootstrapped");
-            self.bootstrap = None;
+            self.new_cluster = None;
             self.leader_contact = Some((String::new(), Instant::now()));
             return;
         }

@@ -28,27 +28,29 @@ pub(super) enum NotAdmitted {
     /// A later process has this node's name.
     #[error("{0}")]
     Superseded(String),
-    /// Any other reason. It may be temporary.
+    /// Any other reason. A later attempt may succeed.
     #[error("{0}")]
     Temporary(String),
 }
 
 impl Joiner {
-    /// Asks the node at `address` for admission. That node forwards the request to the leader.
+    /// Asks the node at `address` for admission. That node forwards the request to the leader. `seed_cluster` is the
+    /// cluster that the node at `address` has reported.
     pub(super) fn join(
         &mut self,
         address: String,
-        target: Option<ClusterId>,
+        seed_cluster: Option<ClusterId>,
         ctx: &mut Context<Self>,
     ) {
-        let id = self.introduction.id;
+        let id = self.config.id;
         let contact = Contact {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
-            ..self.introduction.contact.clone()
+            ..self.config.contact.clone()
         };
-        // In another epoch, ask as a new process. That epoch may have started from a state in which this process was
-        // not admitted yet, so an earlier process may still have the node's name there.
-        let again = self.registered && target == self.cluster();
+        // `again` says that this process was admitted before. If the seed is in another epoch, ask as a new process
+        // instead. That epoch may have started from a state in which this process was not admitted yet, so an earlier
+        // process may still have the node's name there.
+        let again = self.is_admitted && seed_cluster == self.cluster();
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
         let joining = async move {
             let deadline = Instant::now() + Duration::from_millis(ADMIT_TIMEOUT_MS);
@@ -86,13 +88,13 @@ impl Handler<JoinEnded> for Joiner {
     type Result = ();
 
     fn handle(&mut self, JoinEnded(result): JoinEnded, _: &mut Self::Context) {
-        self.busy = false;
-        self.attempts = self.attempts.wrapping_add(1);
+        self.is_busy = false;
+        self.join_attempts = self.join_attempts.wrapping_add(1);
         match result {
             Ok(cluster) if self.may_belong_to(cluster) => {
-                self.registered = true;
+                self.is_admitted = true;
                 self.last_reason.clear();
-                self.bootstrap = None;
+                self.new_cluster = None;
                 self.disconnected_at = self.disconnected_at.map(|_| Instant::now());
                 if self.cluster() != Some(cluster) {
                     self.enter_cluster(cluster, None);
@@ -102,8 +104,8 @@ impl Handler<JoinEnded> for Joiner {
                 tracing::error!(?other, own = ?self.cluster(), "the seeds belong to another cluster");
             }
             Err(NotAdmitted::Superseded(reason)) => request_exit(&self.exit_reason, reason),
-            Err(NotAdmitted::Temporary(reason)) if !self.is_new_message(&reason) => {}
-            Err(reason) if self.registered => tracing::warn!(%reason, "registering again failed"),
+            Err(NotAdmitted::Temporary(reason)) if !self.is_new_reason(&reason) => {}
+            Err(reason) if self.is_admitted => tracing::warn!(%reason, "registering again failed"),
             Err(reason) => tracing::warn!(%reason, "joining the cluster failed"),
         }
     }

@@ -24,7 +24,10 @@ impl Handler<SessionChanged> for Joiner {
     type Result = ();
 
     fn handle(&mut self, SessionChanged(leader): SessionChanged, _: &mut Self::Context) {
-        self.bootstrap = self.bootstrap.take().filter(|_| leader.is_none());
+        // Once a leader has connected, the bootstrap is finished.
+        if leader.is_some() {
+            self.new_cluster = None;
+        }
         self.disconnected_at = leader.is_none().then(Instant::now);
         self.last_leader = leader.or(self.last_leader.take());
     }

@@ -6,8 +6,8 @@
 //! seeds, or the network is partitioned).
 //!
 //! A process starts the epoch as soon as it learns that it has the claim, unless a leader has connected in the
-//! meantime. In that case the claim is void, and the process joins the leader's cluster. Other nodes can then ask the
-//! process, to verify that the claim is void (`archive/claim.rs`).
+//! meantime. In that case the claim is *void* (its epoch never starts), and the process joins the leader's cluster.
+//! Other nodes can verify that the claim is void by asking this process (`archive/claim.rs`).
 //!
 //! If the object store responds slowly, other nodes may see the claim tens of seconds before this process does. Until
 //! then this node reports that it is bootstrapping, and any node that wants to claim the next epoch waits.
@@ -35,7 +35,7 @@ const RETRY_DELAY_MS: u64 = 2_000;
 const LOADED_TTL_MS: u64 = 60_000;
 
 /// What a joiner needs to restore a cluster from the archive.
-pub struct Restoring {
+pub struct RestoreState {
     archive: Archive,
     peer: Recipient<StartEpoch>,
     clock: Rc<dyn Clock>,
@@ -60,7 +60,7 @@ struct LoadEnded(Result<LoadedArchive, RestorePlanError>);
 /// The survey has finished: the seeds and the nodes in the archive were asked whether a cluster still exists.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Surveyed {
+struct SurveyEnded {
     loaded: LoadedArchive,
     loaded_at: Instant,
     seeds: Result<BTreeMap<String, Identity>, RestorePlanError>,
@@ -69,13 +69,13 @@ struct Surveyed {
 /// Claiming an epoch succeeded or failed.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Claimed {
+struct ClaimEnded {
     new_epoch: Result<NewEpoch, RestorePlanError>,
     seeds: BTreeMap<String, Identity>,
 }
 
-impl Restoring {
-    /// Restores from this archive; `peer` begins the epoch.
+impl RestoreState {
+    /// Creates the state for restoring from this archive. `peer` is the Raft actor, which starts the new epoch.
     pub fn new(archive: Archive, peer: Recipient<StartEpoch>, clock: Rc<dyn Clock>) -> Self {
         Self {
             archive,
@@ -102,7 +102,8 @@ impl Restoring {
     }
 
     fn on_failure(&mut self, error: &RestorePlanError, init: bool) {
-        // Another node has won the claim. With `--init`, a retry would not check whether that node's cluster is alive.
+        // If another node has won the claim, a node with `--init` must stop trying. Its retry would not check whether
+        // the winner's cluster is alive.
         self.must_not_bootstrap = init && matches!(error, RestorePlanError::ClaimLost { .. });
         self.retry_at = Some(Instant::now() + Duration::from_millis(RETRY_DELAY_MS));
         let message = error.to_string();
@@ -116,37 +117,38 @@ impl Restoring {
 impl Joiner {
     /// Adds an archive to the joiner.
     #[must_use]
-    pub fn with_archive(mut self, restoring: Restoring) -> Self {
-        self.restoring = Some(restoring);
+    pub fn with_archive(mut self, restore_state: RestoreState) -> Self {
+        self.restore_state = Some(restore_state);
         self
     }
 
-    /// Takes the next step towards starting a cluster from the archive. Returns false if there is no archive.
-    pub(super) fn begin_from_archive(&mut self, ctx: &mut Context<Self>) -> bool {
-        let Some(restoring) = &mut self.restoring else {
+    /// Takes the next step towards starting a cluster from the archive: loads the snapshot, or asks the other nodes if
+    /// the snapshot is already loaded. Returns false if there is no archive.
+    pub(super) fn advance_restore(&mut self, ctx: &mut Context<Self>) -> bool {
+        let Some(restore_state) = &mut self.restore_state else {
             return false;
         };
         let ttl = Duration::from_millis(LOADED_TTL_MS);
-        if !restoring.may_read_archive() {
-            self.busy = false;
+        if !restore_state.may_read_archive() {
+            self.is_busy = false;
             return true;
         }
-        let loaded = restoring.loaded.take();
+        let loaded = restore_state.loaded.take();
         match loaded.filter(|(_, loaded_at)| loaded_at.elapsed() < ttl) {
-            Some((loaded, loaded_at)) => self.survey(loaded, loaded_at, ctx),
-            None => self.load(ctx),
+            Some((loaded, loaded_at)) => self.start_survey(loaded, loaded_at, ctx),
+            None => self.start_load(ctx),
         }
         true
     }
 
-    /// Frees the loaded state, because this node belongs to a cluster now.
-    pub(super) fn drop_loaded_state(&mut self) {
-        if let Some(restoring) = &mut self.restoring {
-            restoring.loaded = None;
+    /// Frees the loaded snapshot, because this node belongs to a cluster now.
+    pub(super) fn drop_loaded_snapshot(&mut self) {
+        if let Some(restore_state) = &mut self.restore_state {
+            restore_state.loaded = None;
         }
     }
 
-    fn load(&mut self, ctx: &mut Context<Self>) {
+    fn start_load(&mut self, ctx: &mut Context<Self>) {
         let Some(planner) = self.planner() else {
             return;
         };
@@ -157,14 +159,14 @@ impl Joiner {
         ctx.spawn(loading.into_actor(self));
     }
 
-    fn survey(&mut self, loaded: LoadedArchive, loaded_at: Instant, ctx: &mut Context<Self>) {
+    fn start_survey(&mut self, loaded: LoadedArchive, loaded_at: Instant, ctx: &mut Context<Self>) {
         let Some(planner) = self.planner() else {
             return;
         };
         let me = ctx.address();
         let surveying = async move {
             let seeds = planner.survey(&loaded).await;
-            me.do_send(Surveyed {
+            me.do_send(SurveyEnded {
                 loaded,
                 loaded_at,
                 seeds,
@@ -173,7 +175,7 @@ impl Joiner {
         ctx.spawn(surveying.into_actor(self));
     }
 
-    fn claim(
+    fn start_claim(
         &mut self,
         loaded: LoadedArchive,
         seeds: BTreeMap<String, Identity>,
@@ -182,35 +184,35 @@ impl Joiner {
         let Some(planner) = self.planner() else {
             return;
         };
-        if let Some(restoring) = &mut self.restoring {
-            restoring.is_claiming = true;
+        if let Some(restore_state) = &mut self.restore_state {
+            restore_state.is_claiming = true;
         }
         let me = ctx.address();
         let claiming = async move {
             let new_epoch = planner.claim(loaded, &seeds).await;
-            me.do_send(Claimed { new_epoch, seeds });
+            me.do_send(ClaimEnded { new_epoch, seeds });
         };
         ctx.spawn(claiming.into_actor(self));
     }
 
     fn planner(&self) -> Option<RestorePlanner> {
-        let restoring = self.restoring.as_ref()?;
+        let restore_state = self.restore_state.as_ref()?;
         Some(RestorePlanner {
-            archive: restoring.archive.clone(),
-            clock: restoring.clock.clone(),
+            archive: restore_state.archive.clone(),
+            clock: restore_state.clock.clone(),
             entropy: self.entropy.clone(),
-            introduction: self.introduction.clone(),
+            config: self.config.clone(),
             rpc_client: self.rpc_client.clone(),
         })
     }
 
     /// Begins a later epoch of a cluster, with this node alone.
     fn start_epoch(&mut self, start_epoch: StartEpoch) {
-        let Some(restoring) = &self.restoring else {
+        let Some(restore_state) = &self.restore_state else {
             return;
         };
         self.cluster.send_replace(Some(start_epoch.cluster));
-        restoring.peer.do_send(start_epoch);
+        restore_state.peer.do_send(start_epoch);
     }
 
     /// Begins the first epoch of a cluster, with these seeds or, after `--init`, alone.
@@ -220,17 +222,17 @@ impl Joiner {
         seeds: &BTreeMap<String, Identity>,
         ctx: &mut Context<Self>,
     ) {
-        if self.introduction.init {
+        if self.config.init {
             return self.bootstrap_alone(Some(cluster));
         }
-        self.busy = true;
+        self.is_busy = true;
         self.form_cluster(seeds, Some(cluster), ctx);
     }
 
     fn on_plan_error(&mut self, error: &RestorePlanError) {
-        let init = self.introduction.init;
-        if let Some(restoring) = &mut self.restoring {
-            restoring.on_failure(error, init);
+        let init = self.config.init;
+        if let Some(restore_state) = &mut self.restore_state {
+            restore_state.on_failure(error, init);
         }
     }
 }
@@ -239,10 +241,10 @@ impl Handler<LoadEnded> for Joiner {
     type Result = ();
 
     fn handle(&mut self, LoadEnded(loaded): LoadEnded, _: &mut Self::Context) {
-        self.busy = false;
-        match (loaded, &mut self.restoring) {
-            (Ok(loaded), Some(restoring)) if self.cluster.borrow().is_none() => {
-                restoring.loaded = Some((loaded, Instant::now()));
+        self.is_busy = false;
+        match (loaded, &mut self.restore_state) {
+            (Ok(loaded), Some(restore_state)) if self.cluster.borrow().is_none() => {
+                restore_state.loaded = Some((loaded, Instant::now()));
             }
             (Ok(_), _) => {}
             (Err(error), _) => self.on_plan_error(&error),
@@ -250,16 +252,16 @@ impl Handler<LoadEnded> for Joiner {
     }
 }
 
-impl Handler<Surveyed> for Joiner {
+impl Handler<SurveyEnded> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, surveyed: Surveyed, ctx: &mut Self::Context) {
-        let Surveyed {
+    fn handle(&mut self, survey: SurveyEnded, ctx: &mut Self::Context) {
+        let SurveyEnded {
             loaded,
             loaded_at,
             seeds,
-        } = surveyed;
-        self.busy = false;
+        } = survey;
+        self.is_busy = false;
         if self.cluster().is_some() {
             return;
         }
@@ -269,37 +271,37 @@ impl Handler<Surveyed> for Joiner {
                     self.next_action(&seeds),
                     Action::Bootstrap | Action::BootstrapAlone
                 ) {
-                    self.busy = true;
-                    return self.claim(loaded, seeds, ctx);
+                    self.is_busy = true;
+                    return self.start_claim(loaded, seeds, ctx);
                 }
             }
             Err(error) => {
                 self.on_plan_error(&error);
-                if matches!(error, RestorePlanError::Changed) {
+                if matches!(error, RestorePlanError::ArchiveChanged) {
                     return;
                 }
             }
         }
-        if let Some(restoring) = &mut self.restoring {
-            restoring.loaded = Some((loaded, loaded_at));
+        if let Some(restore_state) = &mut self.restore_state {
+            restore_state.loaded = Some((loaded, loaded_at));
         }
     }
 }
 
-impl Handler<Claimed> for Joiner {
+impl Handler<ClaimEnded> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, Claimed { new_epoch, seeds }: Claimed, ctx: &mut Self::Context) {
-        self.busy = false;
+    fn handle(&mut self, ClaimEnded { new_epoch, seeds }: ClaimEnded, ctx: &mut Self::Context) {
+        self.is_busy = false;
         // The epoch starts now or never. If the outcome of the claim is unknown, the attempt is not resumed later.
-        if let Some(restoring) = &mut self.restoring {
-            restoring.is_claiming = false;
+        if let Some(restore_state) = &mut self.restore_state {
+            restore_state.is_claiming = false;
         }
         let new_epoch = match new_epoch {
             Ok(new_epoch) => new_epoch,
             Err(error) => return self.on_plan_error(&error),
         };
-        if self.cluster().is_some() || self.calling_leader().is_some() {
+        if self.cluster().is_some() || self.contacting_leader().is_some() {
             tracing::warn!("gave up a claimed epoch: there is a living cluster");
             return;
         }

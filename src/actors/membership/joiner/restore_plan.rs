@@ -2,8 +2,9 @@
 //! asks the nodes that the archive lists, and claims an epoch.
 //!
 //! Loading may take minutes, so it comes first. Then the planner asks the nodes that may hold a newer state, and after
-//! them the seeds. Claiming (reserving the epoch in the archive) comes last, so that few claims stay unused. If the
-//! archive cannot be read, the planner fails instead of starting with an empty state, because waiting loses no data.
+//! them the seeds. Claiming (reserving the epoch in the archive) comes last, so that a claimed epoch is almost always
+//! started. If the archive cannot be read, the planner fails instead of starting with an empty state, because waiting
+//! loses no data.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,10 +14,10 @@ use futures::future::join_all;
 use rand::RngCore;
 
 use super::super::formation::{ask_identity, first_configuration};
-use super::Introduction;
+use super::JoinerConfig;
 use super::survivors::find_survivor;
 use crate::actors::archive::{
-    Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, Name, Purpose, listed_nodes,
+    Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, Purpose, SnapshotName, listed_nodes,
     restore_record,
 };
 use crate::actors::protocol::client::RpcClient;
@@ -37,7 +38,7 @@ pub(super) enum NewEpoch {
     Later(Box<StartEpoch>),
 }
 
-/// Why no cluster can begin.
+/// Why no cluster can be started from the archive.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RestorePlanError {
     #[error(transparent)]
@@ -47,7 +48,7 @@ pub(super) enum RestorePlanError {
     #[error("no cluster is formed: none of its seeds may vote")]
     NoVoter,
     #[error("no cluster is formed yet: the archive has changed meanwhile, so it is read again")]
-    Changed,
+    ArchiveChanged,
     #[error(
         "no cluster is formed: {node} still holds the archived cluster's state, perhaps a later one; run \
          `kagero recover` to continue from there, or stop that node's process to give its state up"
@@ -64,19 +65,23 @@ pub(super) enum RestorePlanError {
 #[derive(Debug)]
 pub(super) struct LoadedArchive {
     /// The latest claim, even if it is void (its epoch never started).
-    latest: Option<Claim>,
+    latest_claim: Option<Claim>,
     /// The newest snapshot's name, even if that snapshot could not be read.
-    newest: Option<Name>,
-    found: Option<FoundSnapshot>,
+    newest_name: Option<SnapshotName>,
+    /// The newest snapshot that could be read.
+    snapshot: Option<FoundSnapshot>,
 }
 
 impl LoadedArchive {
     /// The latest epoch in the archive.
     fn cluster(&self) -> Option<ClusterId> {
-        let claimed = self.latest.as_ref().map(Claim::cluster);
-        let saved = self.found.as_ref().map(|found| found.header.cluster());
-        let known = [claimed, saved].into_iter().flatten();
-        known.max_by_key(|cluster| cluster.epoch)
+        let claimed = self.latest_claim.as_ref().map(Claim::cluster);
+        let saved = self
+            .snapshot
+            .as_ref()
+            .map(|snapshot| snapshot.header.cluster());
+        let clusters = [claimed, saved].into_iter().flatten();
+        clusters.max_by_key(|cluster| cluster.epoch)
     }
 }
 
@@ -85,34 +90,34 @@ pub(super) struct RestorePlanner {
     pub(super) archive: Archive,
     pub(super) clock: Rc<dyn Clock>,
     pub(super) entropy: Entropy,
-    pub(super) introduction: Introduction,
+    pub(super) config: JoinerConfig,
     pub(super) rpc_client: Addr<RpcClient>,
 }
 
 impl RestorePlanner {
     /// Checks that this node may use the archive, and loads the newest snapshot.
     pub(super) async fn load(&self) -> Result<LoadedArchive, RestorePlanError> {
-        if !self.introduction.contact.may_vote {
+        if !self.config.contact.may_vote {
             return Err(RestorePlanError::NoVoter);
         }
         let claims = self.archive.claims().await?;
-        let latest = match claims.latest {
+        let latest_claim = match claims.latest {
             Some(epoch) => Some(self.archive.claim_of(epoch).await?),
             None => None,
         };
-        let last_valid = claims.valid.last().filter(|_| !self.introduction.init);
+        let last_valid = claims.valid.last().filter(|_| !self.config.init);
         if let Some(epoch) = last_valid {
             let claim = self.archive.claim_of(*epoch).await?;
-            let own = &self.introduction.contact.address;
-            claim.check_may_bootstrap(&self.introduction.seeds, own)?;
+            let own = &self.config.contact.address;
+            claim.check_may_bootstrap(&self.config.seeds, own)?;
         }
-        let newest = self.archive.newest_name().await?;
-        let claimed = latest.as_ref().map(|claim| claim.cluster);
-        let found = self.archive.newest_snapshot(claimed).await?;
+        let newest_name = self.archive.newest_snapshot_name().await?;
+        let claimed = latest_claim.as_ref().map(|claim| claim.cluster);
+        let snapshot = self.archive.newest_snapshot(claimed).await?;
         Ok(LoadedArchive {
-            latest,
-            newest,
-            found,
+            latest_claim,
+            newest_name,
+            snapshot,
         })
     }
 
@@ -123,23 +128,25 @@ impl RestorePlanner {
         loaded: &LoadedArchive,
     ) -> Result<BTreeMap<String, Identity>, RestorePlanError> {
         let claims = self.archive.claims().await?;
-        let latest = loaded.latest.as_ref().map(|claim| claim.epoch);
-        if claims.latest != latest || self.archive.newest_name().await? != loaded.newest {
-            return Err(RestorePlanError::Changed);
+        let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
+        if claims.latest != loaded_epoch
+            || self.archive.newest_snapshot_name().await? != loaded.newest_name
+        {
+            return Err(RestorePlanError::ArchiveChanged);
         }
         if let Some(cluster) = loaded.cluster() {
-            let found = loaded.found.as_ref();
-            let view = found.map(|found| found.store.view());
-            let known = view.map(|view| listed_nodes(&view, std::iter::empty()));
-            let mut nodes = known.unwrap_or_default();
+            let snapshot = loaded.snapshot.as_ref();
+            let view = snapshot.map(|snapshot| snapshot.store.view());
+            let snapshot_nodes = view.map(|view| listed_nodes(&view, std::iter::empty()));
+            let mut nodes = snapshot_nodes.unwrap_or_default();
             let node_list = self.archive.newest_node_list(cluster.id).await?;
             nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
-            let (rpc_client, own) = (&self.rpc_client, self.introduction.id);
+            let (rpc_client, own) = (&self.rpc_client, self.config.id);
             if let Some(node) = find_survivor(rpc_client, own, cluster.id, nodes).await {
                 return Err(RestorePlanError::SurvivorFound { node });
             }
         }
-        let seeds = &self.introduction.seeds;
+        let seeds = &self.config.seeds;
         let answers = seeds
             .iter()
             .map(|seed| ask_identity(&self.rpc_client, seed));
@@ -160,7 +167,7 @@ impl RestorePlanner {
         if stored_claim.claimant == claim.claimant && stored_claim != claim {
             // The stored claim is from an earlier attempt of this process, which gave up before the archive stored
             // the claim. Other nodes may have seen the claim, found this node idle, and claimed the next epoch.
-            return Err(RestorePlanError::Changed);
+            return Err(RestorePlanError::ArchiveChanged);
         }
         if stored_claim.claimant != claim.claimant {
             return Err(RestorePlanError::ClaimLost {
@@ -172,11 +179,12 @@ impl RestorePlanner {
         Ok(if loaded.cluster().is_none() {
             NewEpoch::First(claim.cluster())
         } else {
-            NewEpoch::Later(Box::new(self.start_epoch(&claim, loaded.found)))
+            NewEpoch::Later(Box::new(self.start_epoch_message(&claim, loaded.snapshot)))
         })
     }
 
-    /// A claim of the next epoch of the same cluster.
+    /// Builds a claim of the next epoch of the archived cluster, or of epoch 0 of a new cluster if the archive is
+    /// empty.
     fn next_claim(
         &mut self,
         loaded: &LoadedArchive,
@@ -186,21 +194,18 @@ impl RestorePlanner {
             Some(latest) => (latest.id, latest.epoch.saturating_add(1)),
             None => (self.entropy.next_u64(), 0),
         };
-        let introduction = &self.introduction;
-        let contact = &introduction.contact;
-        let mut seeds: std::collections::BTreeSet<_> = introduction.seeds.iter().cloned().collect();
+        let config = &self.config;
+        let contact = &config.contact;
+        let mut seeds: std::collections::BTreeSet<_> = config.seeds.iter().cloned().collect();
         // A node that claims a later epoch must ask this node too. So add this node's address, unless it is a seed.
-        if !identities
-            .values()
-            .any(|identity| identity.id == introduction.id)
-        {
+        if !identities.values().any(|identity| identity.id == config.id) {
             seeds.insert(contact.address.clone());
         }
         Claim {
             cluster,
             epoch,
             purpose: Purpose::Formation,
-            claimant: introduction.id,
+            claimant: config.id,
             node: contact.name.clone(),
             address: contact.address.clone(),
             machine: contact.machine_id.clone(),
@@ -209,9 +214,13 @@ impl RestorePlanner {
         }
     }
 
-    fn start_epoch(&mut self, claim: &Claim, found: Option<FoundSnapshot>) -> StartEpoch {
+    fn start_epoch_message(
+        &mut self,
+        claim: &Claim,
+        snapshot: Option<FoundSnapshot>,
+    ) -> StartEpoch {
         let url = self.archive.url().to_owned();
-        let record = restore_record::describe(claim, found.as_ref(), &url, self.clock.wall());
+        let record = restore_record::describe(claim, snapshot.as_ref(), &url, self.clock.wall());
         tracing::warn!(
             record.epoch,
             record.source,
@@ -220,10 +229,10 @@ impl RestorePlanner {
             "beginning an epoch from the archive"
         );
         let operations = restore_record::operations(&record, &mut self.entropy);
-        let own_seed = (self.introduction.id, self.introduction.contact.clone());
+        let own_seed = (self.config.id, self.config.contact.clone());
         let empty_state = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
-        let (index, term, store) = found.map_or(empty_state, |found| {
-            (found.header.index, found.header.term, found.store)
+        let (index, term, store) = snapshot.map_or(empty_state, |snapshot| {
+            (snapshot.header.index, snapshot.header.term, snapshot.store)
         });
         StartEpoch {
             cluster: claim.cluster(),
@@ -240,13 +249,13 @@ impl RestorePlanner {
 mod tests {
     use super::*;
     use crate::actors::testing::host::contact;
-    use crate::actors::testing::network::Wires;
+    use crate::actors::testing::network::TestNet;
     use crate::actors::testing::objects::MemoryObjectStore;
     use crate::env::clock::SystemClock;
     use crate::raft::PeerId;
 
     fn planner(bucket: &MemoryObjectStore) -> RestorePlanner {
-        let introduction = Introduction {
+        let config = JoinerConfig {
             id: PeerId(1),
             contact: contact(1),
             seeds: vec![contact(1).address],
@@ -257,16 +266,16 @@ mod tests {
             archive: Archive::new(bucket.as_objects()),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
-            introduction,
-            rpc_client: RpcClient::new(Wires::default().network()).start(),
+            config,
+            rpc_client: RpcClient::new(TestNet::default().network()).start(),
         }
     }
 
     fn empty_archive() -> LoadedArchive {
         LoadedArchive {
-            latest: None,
-            newest: None,
-            found: None,
+            latest_claim: None,
+            newest_name: None,
+            snapshot: None,
         }
     }
 
@@ -281,11 +290,13 @@ mod tests {
         let retry = planner(&bucket);
         let claimed = retry.claim(empty_archive(), &BTreeMap::new()).await;
         assert!(
-            matches!(claimed, Err(RestorePlanError::Changed)),
+            matches!(claimed, Err(RestorePlanError::ArchiveChanged)),
             "{claimed:?}"
         );
-        let fresh = planner(&MemoryObjectStore::default());
-        let claimed = fresh.claim(empty_archive(), &BTreeMap::new()).await;
+        let with_other_archive = planner(&MemoryObjectStore::default());
+        let claimed = with_other_archive
+            .claim(empty_archive(), &BTreeMap::new())
+            .await;
         assert!(matches!(claimed, Ok(NewEpoch::First(_))), "{claimed:?}");
     }
 }

@@ -13,25 +13,25 @@ use futures::StreamExt;
 use futures::stream;
 use tokio::time::Instant;
 
-use crate::actors::archive::Listed;
+use crate::actors::archive::ListedNode;
 use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::wire::{Answer, Call};
 use crate::raft::PeerId;
 
 /// The timeout for one node's answer. A request to a machine that is gone uses up the whole timeout.
 const REQUEST_TIMEOUT_MS: u64 = 2_000;
-/// The number of nodes asked concurrently. Asking 5,000 nodes that are gone takes 40 s.
+/// The number of nodes asked concurrently. With this value, asking 5,000 nodes that are gone takes 40 s.
 const CONCURRENT_REQUESTS_MAX: usize = 250;
 
 /// Returns the name of a node that still has the cluster's log or is in contact with its leader, if there is one.
 pub(super) async fn find_survivor(
     rpc_client: &Addr<RpcClient>,
-    own: PeerId,
-    cluster: u64,
-    nodes: BTreeMap<String, Listed>,
+    own_id: PeerId,
+    cluster_id: u64,
+    nodes: BTreeMap<String, ListedNode>,
 ) -> Option<String> {
-    let own = own.to_string();
-    let nodes = nodes.into_iter().filter(|(id, _)| *id != own);
+    let own_id = own_id.to_string();
+    let nodes = nodes.into_iter().filter(|(id, _)| *id != own_id);
     let requests = stream::iter(nodes).map(|(_, node)| async move {
         let request = RpcRequest {
             address: node.address,
@@ -43,7 +43,7 @@ pub(super) async fn find_survivor(
         };
         let summary = report.summary?;
         let has_state = summary.hears_leader || summary.position.index > 0;
-        (summary.cluster.id == cluster && has_state).then_some(node.name)
+        (summary.cluster.id == cluster_id && has_state).then_some(node.name)
     });
     let mut survivors = requests
         .buffer_unordered(CONCURRENT_REQUESTS_MAX)

@@ -9,12 +9,12 @@ use super::*;
 use crate::actors::membership::formation::first_configuration;
 use crate::actors::protocol::recovery::{MakePromise, Promise};
 use crate::actors::testing::host::contact;
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::actors::testing::peer::silent_peer;
 use crate::actors::testing::seed::serve_identity;
 
-const OURS: u64 = 1;
-const OTHERS: u64 = 2;
+const OUR_CLUSTER: u64 = 1;
+const OTHER_CLUSTER: u64 = 2;
 
 fn cluster(id: u64) -> ClusterId {
     ClusterId { id, epoch: 0 }
@@ -22,20 +22,20 @@ fn cluster(id: u64) -> ClusterId {
 
 /// The joiner of node `me`, with all three seeds.
 fn joiner(me: u16) -> Joiner {
-    joiner_on(&Wires::default(), me)
+    joiner_on(&TestNet::default(), me)
 }
 
-fn joiner_on(wires: &Wires, me: u16) -> Joiner {
-    let introduction = Introduction {
+fn joiner_on(net: &TestNet, me: u16) -> Joiner {
+    let config = JoinerConfig {
         id: PeerId(me.into()),
         contact: contact(me),
         seeds: (1..=3).map(|seed| contact(seed).address).collect(),
         init: false,
         voters_wanted: 3,
     };
-    let rpc_client = RpcClient::new(wires.network()).start();
+    let rpc_client = RpcClient::new(net.network()).start();
     let entropy = Entropy::from_seed(1);
-    Joiner::new(introduction, rpc_client, silent_peer().recipient(), entropy)
+    Joiner::new(config, rpc_client, silent_peer().recipient(), entropy)
 }
 
 /// Builds the seeds' answers. Each tuple is (seed number, process id, cluster id, whether the seed knows a leader).
@@ -62,9 +62,13 @@ fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Ide
     identities.iter().map(identity).collect()
 }
 
+/// An attempt to bootstrap `OUR_CLUSTER` with all three seeds.
 fn attempt() -> (ClusterId, Configuration) {
     let seeds = (1..=3).map(|seed| (PeerId(seed.into()), contact(seed)));
-    (cluster(OURS), first_configuration(seeds.collect(), 3))
+    (
+        cluster(OUR_CLUSTER),
+        first_configuration(seeds.collect(), 3),
+    )
 }
 
 fn join_at(seed: u16) -> Action {
@@ -73,22 +77,34 @@ fn join_at(seed: u16) -> Action {
 
 #[actix::test]
 async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
-    let (ours, others) = (Some(OURS), Some(OTHERS));
-    let empty = |seed, id| (seed, id, None, false);
-    let all_empty = answers(&[empty(1, 1), empty(2, 2), empty(3, 3)]);
-    let one_silent = answers(&[empty(1, 1), empty(2, 2)]);
-    let other_cluster = answers(&[empty(1, 1), (2, 2, others, false), (3, 3, others, true)]);
-    let replaced = answers(&[empty(1, 1), empty(2, 22), empty(3, 3)]);
-    let accepted = answers(&[empty(1, 1), (2, 2, ours, false), empty(3, 33)]);
+    let (ours, others) = (Some(OUR_CLUSTER), Some(OTHER_CLUSTER));
+    let no_cluster = |seed, id| (seed, id, None, false);
+    let none_has_cluster = answers(&[no_cluster(1, 1), no_cluster(2, 2), no_cluster(3, 3)]);
+    let one_silent = answers(&[no_cluster(1, 1), no_cluster(2, 2)]);
+    let other_cluster = answers(&[
+        no_cluster(1, 1),
+        (2, 2, others, false),
+        (3, 3, others, true),
+    ]);
+    // A restarted seed has a new process id, such as 22.
+    let restarted = answers(&[no_cluster(1, 1), no_cluster(2, 22), no_cluster(3, 3)]);
+    let accepted = answers(&[no_cluster(1, 1), (2, 2, ours, false), no_cluster(3, 33)]);
+    // Each case is (description, this node's number, whether it has begun an attempt, the answers, the action).
     let cases = [
         (
             "the first seed bootstraps",
             1,
             false,
-            &all_empty,
+            &none_has_cluster,
             Action::Bootstrap,
         ),
-        ("other seeds wait", 2, false, &all_empty, Action::Wait),
+        (
+            "other seeds wait",
+            2,
+            false,
+            &none_has_cluster,
+            Action::Wait,
+        ),
         (
             "a silent seed may know a cluster",
             1,
@@ -110,7 +126,13 @@ async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
             &other_cluster,
             join_at(3),
         ),
-        ("an attempt goes on", 1, true, &all_empty, Action::Bootstrap),
+        (
+            "an attempt goes on",
+            1,
+            true,
+            &none_has_cluster,
+            Action::Bootstrap,
+        ),
         (
             "an attempt goes on while a seed is silent",
             1,
@@ -122,7 +144,7 @@ async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
             "an attempt starts again after a seed has restarted",
             1,
             true,
-            &replaced,
+            &restarted,
             Action::RestartBootstrap,
         ),
         (
@@ -133,9 +155,9 @@ async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
             Action::Bootstrap,
         ),
     ];
-    for (name, me, bootstrap, identities, expected) in cases {
+    for (name, me, has_attempt, identities, expected) in cases {
         let mut joiner = joiner(me);
-        joiner.bootstrap = bootstrap.then(attempt);
+        joiner.new_cluster = has_attempt.then(attempt);
         assert_eq!(joiner.next_action(identities), expected, "{name}");
     }
 }
@@ -143,63 +165,73 @@ async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
 /// A cluster of these seeds would treat each of the two processes as a restart of the other process.
 #[actix::test]
 async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
-    let empty = |seed: u16, id| (seed, id, None, false);
-    let mut identities = answers(&[empty(1, 1), empty(2, 22), empty(3, 3)]);
+    let no_cluster = |seed: u16, id| (seed, id, None, false);
+    let mut identities = answers(&[no_cluster(1, 1), no_cluster(2, 22), no_cluster(3, 3)]);
     identities
         .get_mut(&contact(3).address)
         .unwrap()
         .contact
         .name = contact(1).name;
-    let refused = |joiner: &Joiner| match joiner.next_action(&identities) {
-        Action::Refuse(refused) => refused,
+    let expect_refusal = |joiner: &Joiner| match joiner.next_action(&identities) {
+        Action::Refuse(reason) => reason,
         other => panic!("{other:?}"),
     };
-    let (one, three) = (contact(1).address, contact(3).address);
+    let (address_1, address_3) = (contact(1).address, contact(3).address);
     for me in 1..=3 {
-        let refused = refused(&joiner(me));
-        for named in ["\"n1\"", &one, &three] {
-            assert!(refused.contains(named), "{refused}");
+        let reason = expect_refusal(&joiner(me));
+        for expected in ["\"n1\"", &address_1, &address_3] {
+            assert!(reason.contains(expected), "{reason}");
         }
     }
     let mut joiner = joiner(1);
-    joiner.bootstrap = Some(attempt());
-    refused(&joiner);
-    let same = identities[&one].clone();
-    identities.insert(three, same);
-    joiner.bootstrap = None;
-    let reflected = joiner.next_action(&identities);
+    joiner.new_cluster = Some(attempt());
+    expect_refusal(&joiner);
+    // Now one process answers at two addresses.
+    let same = identities[&address_1].clone();
+    identities.insert(address_3, same);
+    joiner.new_cluster = None;
+    let action = joiner.next_action(&identities);
     assert!(
-        matches!(&reflected, Action::Refuse(why) if why.contains("answers at both")),
-        "{reflected:?}"
+        matches!(&action, Action::Refuse(why) if why.contains("answers at both")),
+        "{action:?}"
     );
 }
 
 #[actix::test]
 async fn a_member_asks_only_its_own_cluster_for_admission() {
     let joiner = joiner(1);
-    joiner.cluster.send_replace(Some(cluster(OURS)));
-    let foreign = answers(&[(2, 2, Some(OTHERS), true), (3, 3, None, false)]);
+    joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
+    let foreign = answers(&[(2, 2, Some(OTHER_CLUSTER), true), (3, 3, None, false)]);
     assert_eq!(
         joiner.next_action(&foreign),
         join_at(1),
         "the node should ask itself"
     );
-    let both = answers(&[(2, 2, Some(OTHERS), true), (3, 3, Some(OURS), false)]);
+    let both = answers(&[
+        (2, 2, Some(OTHER_CLUSTER), true),
+        (3, 3, Some(OUR_CLUSTER), false),
+    ]);
     assert_eq!(joiner.next_action(&both), join_at(3));
 }
 
 #[actix::test]
 async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
     let joiner = joiner(1);
-    let mut identities = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), false)]);
-    let recovered = ClusterId { id: OURS, epoch: 1 };
+    let mut identities = answers(&[
+        (2, 2, Some(OUR_CLUSTER), true),
+        (3, 3, Some(OUR_CLUSTER), false),
+    ]);
+    let recovered = ClusterId {
+        id: OUR_CLUSTER,
+        epoch: 1,
+    };
     identities.get_mut(&contact(3).address).unwrap().cluster = Some(recovered);
     assert_eq!(
         joiner.next_action(&identities),
         join_at(3),
         "a node without a cluster should join the latest epoch"
     );
-    joiner.cluster.send_replace(Some(cluster(OURS)));
+    joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
     assert_eq!(
         joiner.next_action(&identities),
         join_at(3),
@@ -208,21 +240,23 @@ async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
 }
 
 #[actix::test]
-async fn a_later_epoch_is_adopted_and_an_earlier_one_is_not() {
+async fn a_node_enters_a_later_epoch_but_not_an_earlier_one() {
     let cluster_at = |id, epoch| ClusterId { id, epoch };
     let joiner = joiner(1);
-    joiner.cluster.send_replace(Some(cluster_at(OURS, 1)));
-    let known = joiner.subscribe();
+    joiner
+        .cluster
+        .send_replace(Some(cluster_at(OUR_CLUSTER, 1)));
+    let current_cluster = joiner.subscribe();
     let joiner = joiner.start();
     let cases = [
-        (cluster_at(OURS, 0), cluster_at(OURS, 1)),
-        (cluster_at(OTHERS, 9), cluster_at(OURS, 1)),
-        (cluster_at(OURS, 2), cluster_at(OURS, 2)),
-        (cluster_at(OURS, 1), cluster_at(OURS, 2)),
+        (cluster_at(OUR_CLUSTER, 0), cluster_at(OUR_CLUSTER, 1)),
+        (cluster_at(OTHER_CLUSTER, 9), cluster_at(OUR_CLUSTER, 1)),
+        (cluster_at(OUR_CLUSTER, 2), cluster_at(OUR_CLUSTER, 2)),
+        (cluster_at(OUR_CLUSTER, 1), cluster_at(OUR_CLUSTER, 2)),
     ];
-    for (adopted, expected) in cases {
-        joiner.send(Adopt(adopted)).await.unwrap();
-        assert_eq!(*known.borrow(), Some(expected), "{adopted:?}");
+    for (offered, expected) in cases {
+        joiner.send(EnterEpoch(offered)).await.unwrap();
+        assert_eq!(*current_cluster.borrow(), Some(expected), "{offered:?}");
     }
 }
 
@@ -239,13 +273,19 @@ async fn find_apis_never_returns_the_nodes_own_address() {
         ),
         (vec![own, "a".to_owned()], vec![], vec!["a".to_owned()]),
     ];
-    for (second, third, expected) in cases {
-        let wires = Wires::default();
-        let joiner = joiner_on(&wires, 1).start();
-        let identities = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), true)]);
-        for (seed_identity, apis) in identities.into_values().zip([second, third]) {
+    for (apis_of_seed_2, apis_of_seed_3, expected) in cases {
+        let net = TestNet::default();
+        let joiner = joiner_on(&net, 1).start();
+        let identities = answers(&[
+            (2, 2, Some(OUR_CLUSTER), true),
+            (3, 3, Some(OUR_CLUSTER), true),
+        ]);
+        for (seed_identity, apis) in identities
+            .into_values()
+            .zip([apis_of_seed_2, apis_of_seed_3])
+        {
             serve_identity(
-                &wires,
+                &net,
                 Identity {
                     apis,
                     ..seed_identity
@@ -260,31 +300,31 @@ async fn find_apis_never_returns_the_nodes_own_address() {
 #[actix::test]
 async fn the_leader_provides_the_api_addresses() {
     let leader = || {
-        let identities = answers(&[(5, 5, Some(OURS), true)]);
+        let identities = answers(&[(5, 5, Some(OUR_CLUSTER), true)]);
         let apis = vec!["c".to_owned()];
         identities.into_values().map(move |seed_identity| Identity {
             apis: apis.clone(),
             ..seed_identity
         })
     };
-    let wires = Wires::default();
-    let joiner = joiner_on(&wires, 1).start();
+    let net = TestNet::default();
+    let joiner = joiner_on(&net, 1).start();
     assert_eq!(joiner.send(FindApis).await.unwrap(), [""; 0]);
-    leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
-    let linked = SessionChanged(Some(contact(5).address));
-    joiner.send(linked).await.unwrap();
+    leader().for_each(|seed_identity| serve_identity(&net, seed_identity));
+    let session_opened = SessionChanged(Some(contact(5).address));
+    joiner.send(session_opened).await.unwrap();
     assert_eq!(
         joiner.send(FindApis).await.unwrap(),
         ["c"],
         "the leader should be found through the last session"
     );
-    let wires = Wires::default();
-    let joiner = joiner_on(&wires, 1).start();
-    leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
-    for seed_identity in answers(&[(2, 2, Some(OURS), true)]).into_values() {
+    let net = TestNet::default();
+    let joiner = joiner_on(&net, 1).start();
+    leader().for_each(|seed_identity| serve_identity(&net, seed_identity));
+    for seed_identity in answers(&[(2, 2, Some(OUR_CLUSTER), true)]).into_values() {
         let leader = Some(contact(5).address);
         serve_identity(
-            &wires,
+            &net,
             Identity {
                 leader,
                 ..seed_identity
@@ -301,10 +341,13 @@ async fn the_leader_provides_the_api_addresses() {
 #[actix::test]
 async fn every_seed_is_asked_in_turn() {
     let mut joiner = joiner(1);
-    let identities = answers(&[(2, 2, Some(OTHERS), false), (3, 3, Some(OTHERS), false)]);
+    let identities = answers(&[
+        (2, 2, Some(OTHER_CLUSTER), false),
+        (3, 3, Some(OTHER_CLUSTER), false),
+    ]);
     let mut asked = Vec::new();
-    for attempts in 0..3 {
-        joiner.attempts = attempts;
+    for join_attempts in 0..3 {
+        joiner.join_attempts = join_attempts;
         asked.push(joiner.next_action(&identities));
     }
     assert_eq!(asked, [join_at(2), join_at(3), join_at(2)]);
@@ -314,13 +357,13 @@ async fn every_seed_is_asked_in_turn() {
 async fn init_waits_a_while_for_silent_seeds() {
     tokio::time::pause();
     let mut joiner = joiner(1);
-    joiner.introduction.init = true;
+    joiner.config.init = true;
     let alone = answers(&[(1, 1, None, false)]);
     assert_eq!(joiner.next_action(&alone), Action::Wait);
     tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
     assert_eq!(joiner.next_action(&alone), Action::BootstrapAlone);
-    let known = answers(&[(1, 1, None, false), (2, 2, Some(OTHERS), true)]);
-    assert_eq!(joiner.next_action(&known), join_at(2));
+    let with_cluster = answers(&[(1, 1, None, false), (2, 2, Some(OTHER_CLUSTER), true)]);
+    assert_eq!(joiner.next_action(&with_cluster), join_at(2));
 }
 
 #[test]
@@ -341,65 +384,82 @@ fn surplus_seeds_and_seeds_that_may_not_vote_are_learners() {
 #[actix::test]
 async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
     let mut bootstrapper = joiner(1);
-    bootstrapper.bootstrap = Some(attempt());
+    bootstrapper.new_cluster = Some(attempt());
     let bootstrapper = bootstrapper.start();
     let (_, configuration) = attempt();
     let form = |id| Form {
         cluster: cluster(id),
         configuration: configuration.clone(),
     };
-    assert!(bootstrapper.send(form(OTHERS)).await.unwrap().is_err());
-    assert!(bootstrapper.send(form(OURS)).await.unwrap().is_ok());
-    assert!(bootstrapper.send(form(OTHERS)).await.unwrap().is_err());
+    assert!(
+        bootstrapper
+            .send(form(OTHER_CLUSTER))
+            .await
+            .unwrap()
+            .is_err()
+    );
+    assert!(bootstrapper.send(form(OUR_CLUSTER)).await.unwrap().is_ok());
+    assert!(
+        bootstrapper
+            .send(form(OTHER_CLUSTER))
+            .await
+            .unwrap()
+            .is_err()
+    );
 }
 
 #[actix::test]
 async fn no_node_bootstraps_after_a_leader_has_contacted_it() {
-    let empty = |seed: u16| (seed, u64::from(seed), None, false);
-    let all_empty = answers(&[empty(1), empty(2), empty(3)]);
+    let no_cluster = |seed: u16| (seed, u64::from(seed), None, false);
+    let none_has_cluster = answers(&[no_cluster(1), no_cluster(2), no_cluster(3)]);
     let mut joiner = joiner(1);
-    assert_eq!(joiner.next_action(&all_empty), Action::Bootstrap);
+    assert_eq!(joiner.next_action(&none_has_cluster), Action::Bootstrap);
     tokio::time::pause();
     joiner.leader_contact = Some((contact(4).address, Instant::now()));
-    assert_eq!(joiner.next_action(&all_empty), Action::Wait);
-    joiner.introduction.init = true;
+    assert_eq!(joiner.next_action(&none_has_cluster), Action::Wait);
+    joiner.config.init = true;
     assert_eq!(
-        joiner.next_action(&all_empty),
+        joiner.next_action(&none_has_cluster),
         Action::Wait,
         "a node with --init should wait too"
     );
-    joiner.introduction.init = false;
-    let with_leader = answers(&[empty(1), empty(2), empty(3), (4, 4, Some(OTHERS), true)]);
+    joiner.config.init = false;
+    let with_leader = answers(&[
+        no_cluster(1),
+        no_cluster(2),
+        no_cluster(3),
+        (4, 4, Some(OTHER_CLUSTER), true),
+    ]);
     assert_eq!(joiner.next_action(&with_leader), join_at(4));
     // That leader is gone too, and no other was elected.
     tokio::time::advance(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
-    assert_eq!(joiner.next_action(&all_empty), Action::Bootstrap);
+    assert_eq!(joiner.next_action(&none_has_cluster), Action::Bootstrap);
 }
 
 /// Regression test: a node looked idle to the other nodes, although it had claimed an epoch and later started it.
 #[actix::test]
 async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
     tokio::time::pause();
-    let empty = |seed: u16| (seed, u64::from(seed), None, false);
-    let mut identities = answers(&[empty(1), empty(2), empty(3)]);
+    let no_cluster = |seed: u16| (seed, u64::from(seed), None, false);
+    let mut identities = answers(&[no_cluster(1), no_cluster(2), no_cluster(3)]);
     identities.get_mut(&contact(3).address).unwrap().bootstraps = true;
     let mut joiner = joiner(1);
     assert_eq!(joiner.next_action(&identities), Action::Wait);
-    joiner.introduction.init = true;
+    joiner.config.init = true;
     tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
     assert_eq!(
         joiner.next_action(&identities),
         Action::Wait,
         "a node with --init should wait too"
     );
-    tokio::time::advance(Duration::from_millis(INIT_YIELD_MS)).await;
+    tokio::time::advance(Duration::from_millis(INIT_RIVAL_WAIT_MS)).await;
     assert_eq!(
         joiner.next_action(&identities),
         Action::BootstrapAlone,
         "a node with --init should wait only for a limited time"
     );
-    joiner.introduction.init = false;
-    joiner.bootstrap = Some(attempt());
+    joiner.config.init = false;
+    joiner.new_cluster = Some(attempt());
     assert_eq!(
         joiner.next_action(&identities),
         Action::Bootstrap,
@@ -426,21 +486,21 @@ async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
 #[actix::test]
 async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::pause();
-    let empty = |seed: u16| (seed, u64::from(seed), None, false);
-    let mut identities = answers(&[empty(1), empty(2), empty(3)]);
+    let no_cluster = |seed: u16| (seed, u64::from(seed), None, false);
+    let mut identities = answers(&[no_cluster(1), no_cluster(2), no_cluster(3)]);
     identities.get_mut(&contact(2).address).unwrap().called = true;
     let mut bootstrapper = joiner(1);
     assert_eq!(bootstrapper.next_action(&identities), Action::Wait);
-    bootstrapper.bootstrap = Some(attempt());
+    bootstrapper.new_cluster = Some(attempt());
     assert_eq!(
         bootstrapper.next_action(&identities),
         Action::Wait,
         "a node that has begun an attempt should wait too"
     );
 
-    let called = joiner(2).start();
+    let seed_2 = joiner(2).start();
     let leader = contact(4).address;
-    called.send(FoundByLeader { leader }).await.unwrap();
+    seed_2.send(FoundByLeader { leader }).await.unwrap();
     let form = || {
         let (cluster, configuration) = attempt();
         Form {
@@ -448,14 +508,14 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
             configuration,
         }
     };
-    assert!(called.send(GetJoinState).await.unwrap().called);
-    assert!(called.send(form()).await.unwrap().is_err());
+    assert!(seed_2.send(GetJoinState).await.unwrap().called);
+    assert!(seed_2.send(form()).await.unwrap().is_err());
     tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
     assert!(
-        !called.send(GetJoinState).await.unwrap().called,
+        !seed_2.send(GetJoinState).await.unwrap().called,
         "the leader's contact should have expired"
     );
-    assert!(called.send(form()).await.unwrap().is_ok());
+    assert!(seed_2.send(form()).await.unwrap().is_ok());
 }
 
 /// Seed 3 accepts the new cluster, while a leader contacts seed 2. Seeds 1 and 3 are a majority, but they must not
@@ -464,7 +524,7 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
 async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     tokio::time::pause();
     let bootstrapper = joiner(1);
-    let known = bootstrapper.subscribe();
+    let current_cluster = bootstrapper.subscribe();
     let bootstrapper = bootstrapper.start();
     let (cluster, configuration) = attempt();
     let outcome = |vetoed| bootstrap::BootstrapEnded {
@@ -480,9 +540,9 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     };
     let refused = bootstrapper.send(form).await.unwrap();
     assert!(matches!(refused, Err(FormRefused::ClusterExists(_))));
-    assert_eq!(*known.borrow(), None);
+    assert_eq!(*current_cluster.borrow(), None);
     bootstrapper.send(outcome(false)).await.unwrap();
-    assert_eq!(*known.borrow(), Some(cluster));
+    assert_eq!(*current_cluster.borrow(), Some(cluster));
 }
 
 /// Waiting cannot help, because only a new process can join another cluster.
@@ -491,20 +551,20 @@ async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let exits = |identities: &[(u16, u64, Option<u64>, bool)]| {
         let mut joiner = joiner(1);
         let exit_reason = joiner.exit_reason();
-        joiner.cluster.send_replace(Some(cluster(OURS)));
-        joiner.bootstrap = Some(attempt());
+        joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
+        joiner.new_cluster = Some(attempt());
         joiner.exit_if_no_leader_is_possible(&answers(identities), &attempt().1);
         exit_reason.borrow().is_some()
     };
-    let own = (1, 1, Some(OURS), false);
-    let (alive, replaced) = ((2, 2, Some(OURS), false), (2, 22, None, false));
-    let elsewhere = (3, 3, Some(OTHERS), true);
+    let own = (1, 1, Some(OUR_CLUSTER), false);
+    let (alive, restarted) = ((2, 2, Some(OUR_CLUSTER), false), (2, 22, None, false));
+    let elsewhere = (3, 3, Some(OTHER_CLUSTER), true);
     assert!(
         !exits(&[own, alive, elsewhere]),
         "two voters can elect a leader"
     );
-    assert!(!exits(&[own, replaced]), "the silent seed may still vote");
-    assert!(exits(&[own, replaced, elsewhere]));
+    assert!(!exits(&[own, restarted]), "the silent seed may still vote");
+    assert!(exits(&[own, restarted, elsewhere]));
 }
 
 /// The node has promised to join epoch 3, and then learns that epoch 2 has started. It may not join the older epoch.
@@ -532,12 +592,12 @@ async fn node_that_promised_a_later_epoch_exits() {
     let mut exit_reason = joiner.exit_reason();
     let joiner = joiner.start();
     let epoch = |epoch| ClusterId { epoch, ..first };
-    joiner.send(Adopt(epoch(2))).await.unwrap();
-    let end = tokio::time::timeout(
+    joiner.send(EnterEpoch(epoch(2))).await.unwrap();
+    let exit = tokio::time::timeout(
         Duration::from_secs(5),
         exit_reason.wait_for(Option::is_some),
     );
-    assert!(end.await.is_ok());
+    assert!(exit.await.is_ok());
 }
 
 #[actix::test]

@@ -1,5 +1,5 @@
-//! [`KnownNodes`] caches the registered nodes for the membership check: a Node object is decoded once per change, not
-//! at every check.
+//! [`KnownNodes`] caches the registered nodes for the leader's periodic membership check. A Node object is decoded once
+//! per change, not at every check.
 //!
 //! This module does no I/O.
 
@@ -8,25 +8,27 @@ use std::collections::BTreeMap;
 use super::candidate;
 use crate::actors::protocol::registration;
 use crate::actors::protocol::wire::Contact;
-use crate::raft::{Candidate, PeerId};
-use crate::resource::cache::nodes::{eviction, is_ready};
+use crate::raft::{MemberCandidate, PeerId};
+use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::store::{Record, Revision, View};
 
-const PREFIX: &str = "nodes/";
+const NODES_PREFIX: &str = "nodes/";
 /// The maximum number of Nodes that one call of `refresh` decodes. Decoding this many takes a few milliseconds. A new
 /// leader may need several calls.
-const DECODED_MAX: usize = 200;
+const DECODES_PER_REFRESH_MAX: usize = 200;
 
 /// A Node that a Kagero process registered.
 pub(super) struct KnownNode {
     pub(super) id: PeerId,
     pub(super) contact: Contact,
-    /// The node's input for `plan_membership`. Its `silent` time is always zero here; the caller sets the real value.
-    pub(super) candidate: Candidate,
+    /// The node as a candidate for membership, for `plan_membership`. The field `silent` (how long the node has not
+    /// answered) is always zero here; the caller sets the real value.
+    pub(super) candidate: MemberCandidate,
     pub(super) ready: bool,
 }
 
-/// All Nodes by key, with the revision at which they were decoded; `None` if no Kagero process registered the Node.
+/// All Nodes by their key in the store. Each value holds the revision at which the Node was decoded, and the decoded
+/// node. The decoded node is `None` if no Kagero process registered the Node.
 #[derive(Default)]
 pub(super) struct KnownNodes(BTreeMap<String, (Revision, Option<KnownNode>)>);
 
@@ -34,15 +36,16 @@ impl KnownNodes {
     /// Decodes the Nodes that have changed. Returns false if there were too many, so that another call is needed.
     pub(super) fn refresh(&mut self, view: &View) -> bool {
         let mut previous = std::mem::take(&mut self.0);
-        let (mut decoded, mut is_complete) = (0, true);
-        for (key, record) in view.range(PREFIX) {
+        let (mut decoded_count, mut is_complete) = (0, true);
+        for (key, record) in view.range(NODES_PREFIX) {
             let cached = previous.remove_entry(key);
-            if let Some((key, cached)) = cached.filter(|(_, (at, _))| *at == record.mod_revision) {
+            let cached = cached.filter(|(_, (revision, _))| *revision == record.mod_revision);
+            if let Some((key, cached)) = cached {
                 self.0.insert(key, cached);
-            } else if decoded == DECODED_MAX {
+            } else if decoded_count == DECODES_PER_REFRESH_MAX {
                 is_complete = false;
             } else {
-                decoded += 1;
+                decoded_count += 1;
                 let cached = (record.mod_revision, decode_node(record));
                 self.0.insert(key.to_owned(), cached);
             }
@@ -50,9 +53,9 @@ impl KnownNodes {
         is_complete
     }
 
-    /// The node with this name.
+    /// The node with this name. A Node has no namespace, so its key is `nodes//<name>`.
     pub(super) fn named(&self, name: &str) -> Option<&KnownNode> {
-        let (_, node) = self.0.get(&format!("{PREFIX}/{name}"))?;
+        let (_, node) = self.0.get(&format!("{NODES_PREFIX}/{name}"))?;
         node.as_ref()
     }
 
@@ -63,11 +66,11 @@ impl KnownNodes {
 }
 
 fn decode_node(record: &Record) -> Option<KnownNode> {
-    let (node, id, contact) = registration::node(&record.value)?;
+    let (node, id, contact) = registration::decode_registered_node(&record.value)?;
     Some(KnownNode {
         id,
-        candidate: Candidate {
-            evicting: eviction(&node).is_some(),
+        candidate: MemberCandidate {
+            has_notice: termination_notice_of(&node).is_some(),
             ..candidate(&contact)
         },
         contact,
@@ -118,8 +121,8 @@ mod tests {
         let operations: Vec<_> = (0..450).map(|id| put_node(&format!("n{id}"), id)).collect();
         store.begin_epoch(1, &operations);
         let mut nodes = KnownNodes::default();
-        let calls = (1..9).find(|_| nodes.refresh(&store.view()));
-        assert_eq!((calls, nodes.iter().count()), (Some(3), 450));
+        let calls_needed = (1..9).find(|_| nodes.refresh(&store.view()));
+        assert_eq!((calls_needed, nodes.iter().count()), (Some(3), 450));
         let operations = [
             put_node("n7", 1_007),
             Operation::Delete {

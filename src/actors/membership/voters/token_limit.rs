@@ -38,13 +38,14 @@ impl TokenLimit {
         if !nodes.refresh(view) {
             return Err(Status::unavailable("the leader is still reading the Nodes"));
         }
-        let token_nodes = nodes
+        let stored_nodes = nodes
             .iter()
             .filter(|node| node.contact.token == contact.token);
         self.0.retain(|_, entry| Rc::strong_count(entry) > 1);
         let entry = self.0.entry(token.clone()).or_default();
+        // The map itself holds one reference.
         let pending = Rc::strong_count(entry) - 1;
-        if token_nodes.count() + pending >= NODES_MAX {
+        if stored_nodes.count() + pending >= NODES_MAX {
             let reason = format!(
                 "the token {token:?} has {NODES_MAX} Nodes, the most that one token may have: remove those of machines that \
                  are gone with `kubectl delete node`, or make a token with another name with `kagero token`"
@@ -89,10 +90,11 @@ mod tests {
             );
         }
         let view = store.view();
+        // One call of `refresh` decodes only some of the Nodes.
         assert!((0..9).any(|_| nodes.refresh(&view)));
         let mut limit = TokenLimit::default();
         let mut reserve = |node: Contact| limit.reserve(&mut nodes, &view, &node);
-        let last = reserve(worker("last", "spot")).unwrap();
+        let last_reservation = reserve(worker("last", "spot")).unwrap();
         let refused = reserve(worker("more", "spot")).unwrap_err();
         assert!(refused.message.contains("kubectl delete node"));
         assert!(
@@ -101,7 +103,7 @@ mod tests {
         );
         assert!(reserve(worker("more", "other")).is_ok());
         assert!(reserve(contact(1)).is_ok(), "members have no limit");
-        drop(last);
+        drop(last_reservation);
         assert!(
             reserve(worker("more", "spot")).is_ok(),
             "a dropped reservation frees its place"

@@ -1,7 +1,8 @@
 //! Connects a Raft peer to the archive, which holds the cluster's backups. The peer provides its state for a backup, and
 //! can begin a new epoch from a backup.
 //!
-//! Taking a snapshot is O(1), because the caller does the encoding. Other actors decide when to back up and to restore.
+//! Taking a snapshot is O(1), because the caller encodes the snapshot later. Other actors decide when to back up and to
+//! restore.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use crate::store::Snapshot;
 #[rtype(result = "Option<LeaderSnapshot>")]
 pub struct TakeSnapshot;
 
-/// A leader's state.
+/// A leader's applied state, for a backup.
 #[derive(Clone, Debug)]
 pub struct LeaderSnapshot {
-    /// Its cluster.
+    /// The cluster and epoch.
     pub cluster: ClusterId,
     /// The index of the last log entry in the state.
     pub index: Index,
@@ -65,7 +66,7 @@ impl Handler<StartEpoch> for RaftPeer {
         );
         let (now, entropy) = (self.clock.now(), self.entropy.fork());
         let (epoch, config) = (start_epoch.cluster.epoch, self.config.clone());
-        let member = Member::restored(self.id, config, start_epoch, now, entropy);
+        let member = Member::from_backup(self.id, config, start_epoch, now, entropy);
         let member = member.with_history(self.history);
         let revision = member.store.revision();
         self.member = Some(member);

@@ -8,7 +8,7 @@ use actix::prelude::*;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::super::member::Pending;
+use super::super::member::PendingRequest;
 use super::{ProposeError, RaftPeer};
 use crate::raft::{Input, Ready};
 use crate::store::Outcome;
@@ -33,29 +33,30 @@ pub(super) struct Proposals {
 impl RaftPeer {
     /// Passes the waiting inputs and then `input` to the core, and handles the core's output.
     pub(super) fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
-        self.seal_proposals();
+        self.move_proposals_to_inputs();
         self.inputs.push(input);
         self.step_inputs(ctx);
     }
 
     /// Queues `input` for the next [`Flush`].
     pub(super) fn step_soon(&mut self, input: Input, ctx: &mut Context<Self>) {
-        self.seal_proposals();
+        self.move_proposals_to_inputs();
         self.flush_soon(ctx);
         self.inputs.push(input);
     }
 
     /// Like [`Self::step_soon`], for proposals.
-    pub(super) fn propose_soon(&mut self, proposed: Proposals, ctx: &mut Context<Self>) {
-        if self.proposals.bytes + proposed.bytes > PROPOSED_BYTES_MAX {
-            self.seal_proposals();
+    pub(super) fn propose_soon(&mut self, new_proposals: Proposals, ctx: &mut Context<Self>) {
+        if self.proposals.bytes + new_proposals.bytes > PROPOSED_BYTES_MAX {
+            self.move_proposals_to_inputs();
         }
         self.flush_soon(ctx);
-        self.proposals.bytes += proposed.bytes;
-        self.proposals.payloads.extend(proposed.payloads);
-        self.proposals.answers.extend(proposed.answers);
+        self.proposals.bytes += new_proposals.bytes;
+        self.proposals.payloads.extend(new_proposals.payloads);
+        self.proposals.answers.extend(new_proposals.answers);
     }
 
+    /// Sends a [`Flush`] to this actor, unless one is queued already.
     fn flush_soon(&self, ctx: &mut Context<Self>) {
         if self.inputs.is_empty() && self.proposals.answers.is_empty() {
             ctx.notify(Flush);
@@ -63,12 +64,14 @@ impl RaftPeer {
     }
 
     /// Turns the waiting proposals into one input.
-    fn seal_proposals(&mut self) {
+    fn move_proposals_to_inputs(&mut self) {
         let Proposals {
             payloads, answers, ..
         } = std::mem::take(&mut self.proposals);
-        if let (false, Some(member)) = (payloads.is_empty(), &mut self.member) {
-            let tag = member.register_request(Pending::Propose(answers));
+        if !payloads.is_empty()
+            && let Some(member) = &mut self.member
+        {
+            let tag = member.register_request(PendingRequest::Propose(answers));
             self.inputs.push(Input::Propose(tag, payloads));
         }
     }
@@ -82,20 +85,21 @@ impl RaftPeer {
     fn step_inputs(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let inputs = std::mem::take(&mut self.inputs);
-        let ticked = inputs.iter().any(|input| matches!(input, Input::Tick));
+        let has_ticked = inputs.iter().any(|input| matches!(input, Input::Tick));
         let mut combined = Ready::default();
         for input in inputs {
             let Some(member) = &mut self.member else {
                 return;
             };
             let ready = member.raft.step(input, now);
+            // If `ready` restores a snapshot, `append` returns the earlier output, which must be handled first.
             if let Some(mut earlier) = combined.append(ready) {
-                // The snapshot must contain the state after all inputs of this batch.
+                // A snapshot for a follower must contain the state after all inputs of this batch.
                 combined.snapshot_wanted |= std::mem::take(&mut earlier.snapshot_wanted);
-                self.perform(earlier, false, ctx);
+                self.handle_ready(earlier, /* has_ticked */ false, ctx);
             }
         }
-        self.perform(combined, ticked, ctx);
+        self.handle_ready(combined, has_ticked, ctx);
         self.reset_timer_if_late(ctx);
         self.maybe_resume_elections();
     }
@@ -105,7 +109,7 @@ impl Handler<Flush> for RaftPeer {
     type Result = ();
 
     fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
-        self.seal_proposals();
+        self.move_proposals_to_inputs();
         self.step_inputs(ctx);
     }
 }

@@ -5,12 +5,12 @@
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use super::super::pending::Lost;
+use super::super::pending::NoOutcome;
 use super::RaftPeer;
 use super::batch::Proposals;
 use crate::actors::protocol::commit::ProposeError;
 use crate::raft::{Rejected, Term};
-use crate::store::{Command, Outcome, ProposalId, Recalled, Revision, Transaction};
+use crate::store::{Command, Outcome, ProposalId, RecallResult, Revision, Transaction};
 
 /// Replicate these transactions, in order. Leader only.
 #[derive(Message, Debug)]
@@ -37,10 +37,10 @@ impl Handler<Propose> for RaftPeer {
         let Some(member) = &mut self.member else {
             return Box::pin(async move { vec![Err(ProposeError::NotMember); count] });
         };
-        let is_in_term = propose.term.is_none_or(|term| term == member.raft.term());
+        let is_expected_term = propose.term.is_none_or(|term| term == member.raft.term());
         // Only a leader that has applied an entry of its own term knows the outcome of all earlier proposals.
         let has_complete_state = member.leading_term == Some(member.raft.term());
-        if !is_in_term || propose.asked_before.is_some() && !has_complete_state {
+        if !is_expected_term || (propose.asked_before.is_some() && !has_complete_state) {
             let refused = Rejected::NotLeader {
                 leader: member.raft.leader(),
             };
@@ -48,14 +48,14 @@ impl Handler<Propose> for RaftPeer {
         }
         self.quota.update_members(&member.contacts);
         let (is_leader, view) = (member.leading_term.is_some(), member.store.view());
-        let mut proposed = Proposals::default();
+        let mut proposals = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
             let earlier_attempt = id.zip(propose.asked_before);
             let known_result = earlier_attempt.map(|(id, since)| member.store.recall(id, since));
-            if let Some(known_result) = known_result.and_then(outcome_of) {
+            if let Some(known_result) = known_result.and_then(result_of_earlier_attempt) {
                 // The caller may have given up.
                 let _ = answer.send(known_result);
                 continue;
@@ -67,17 +67,17 @@ impl Handler<Propose> for RaftPeer {
                 continue;
             }
             let command = Command {
-                id: id.unwrap_or_else(|| member.proposal_id(self.id)),
+                id: id.unwrap_or_else(|| member.next_proposal_id(self.id)),
                 time_ms: propose.time_ms,
                 transaction,
             };
             let payload = command.encode();
-            proposed.bytes += payload.len();
-            proposed.payloads.push(payload);
-            proposed.answers.push(answer);
+            proposals.bytes += payload.len();
+            proposals.payloads.push(payload);
+            proposals.answers.push(answer);
         }
-        if !proposed.answers.is_empty() {
-            self.propose_soon(proposed, ctx);
+        if !proposals.answers.is_empty() {
+            self.propose_soon(proposals, ctx);
         }
         Box::pin(async move {
             let mut outcomes = Vec::with_capacity(count);
@@ -90,19 +90,19 @@ impl Handler<Propose> for RaftPeer {
 }
 
 /// The result for a proposal that was already sent to an earlier leader; `None` if it must still be proposed.
-fn outcome_of(recalled: Recalled) -> Option<Result<Outcome, ProposeError>> {
+fn result_of_earlier_attempt(recalled: RecallResult) -> Option<Result<Outcome, ProposeError>> {
     match recalled {
-        Recalled::Applied(outcome) => Some(Ok(outcome)),
-        Recalled::Forgotten => Some(Err(ProposeError::Forgotten)),
-        Recalled::NotApplied => None,
+        RecallResult::Applied(outcome) => Some(Ok(outcome)),
+        RecallResult::Forgotten => Some(Err(ProposeError::Forgotten)),
+        RecallResult::NotApplied => None,
     }
 }
 
-impl From<Lost> for ProposeError {
-    fn from(lost: Lost) -> Self {
-        match lost {
-            Lost::Replaced => Self::Replaced,
-            Lost::Unknown => Self::Unknown,
+impl From<NoOutcome> for ProposeError {
+    fn from(reason: NoOutcome) -> Self {
+        match reason {
+            NoOutcome::Replaced => Self::Replaced,
+            NoOutcome::Unknown => Self::Unknown,
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use bytes::Bytes;
 
-use super::super::member::{EpochStart, Member};
+use super::super::member::{Member, RecoveredEpoch};
 use super::{Published, RaftPeer, SoftState};
 use crate::actors::epoch::initial_state;
 use crate::actors::protocol::messages::LostLeadership;
@@ -26,7 +26,7 @@ use crate::store::Revision;
 pub struct GetRaftSummary;
 
 impl RaftPeer {
-    /// The newest [`Member`] that has a state. If no `Member` has a state, the newest `Member`.
+    /// Returns the newest [`Member`] that has a state. If no `Member` has a state, returns the newest `Member`.
     pub(super) fn member_with_state(&self) -> Option<&Member> {
         let has_state = |member: &&Member| member.has_state();
         let current = self.member.as_ref().filter(has_state);
@@ -66,11 +66,11 @@ impl RaftPeer {
     pub(super) fn carry_over_to(&mut self, member: &mut Member) {
         if let Some(previous) = &self.previous {
             // The store that the new member will receive remembers the previous epoch's proposals by their numbers.
-            member.next_sequence = previous.next_sequence;
+            member.last_proposal_sequence = previous.last_proposal_sequence;
             // The new epoch's leader may have sent its contact already. Keep that contact, because it is newer.
             for (id, contact) in previous.contacts.iter() {
-                let introduced = self.introduced.entry(*id);
-                introduced.or_insert_with(|| contact.clone());
+                let entry = self.extra_contacts.entry(*id);
+                entry.or_insert_with(|| contact.clone());
             }
         }
         // Drop the previous member if it has no state, because it cannot serve reads. If it stayed, and this peer never
@@ -84,10 +84,10 @@ impl RaftPeer {
         let Some(mut member) = self.member.take() else {
             return;
         };
-        // Callers that wait for reads or reconfigurations fail and look for another leader. Proposals wait for the
-        // result of the recovery. Inputs that were not stepped count as lost in the network.
+        // Waiting reads and reconfigurations fail, so their callers look for another leader. Proposals that are in the
+        // log wait for the result of the recovery. Inputs that the core has not received count as lost in the network.
         self.drop_waiting_inputs();
-        member.tags.clear();
+        member.pending_requests.clear();
         member.reads.clear();
         let was_leader = member.leading_term.take().is_some();
         if member.has_state() || self.previous.is_none() {
@@ -125,23 +125,24 @@ impl RaftPeer {
 
     fn summary(&self) -> Option<RaftSummary> {
         let now = self.clock.now();
-        let (newest, stateful) = (self.newest_member()?, self.member_with_state()?);
-        let (status, stateful_status) = (newest.raft.status(now), stateful.raft.status(now));
-        let (term, index) = stateful.raft.log_end();
+        let (newest, member_with_state) = (self.newest_member()?, self.member_with_state()?);
+        let (status, status_with_state) =
+            (newest.raft.status(now), member_with_state.raft.status(now));
+        let (term, index) = member_with_state.raft.log_end();
         let epoch = newest.cluster.epoch;
         Some(RaftSummary {
             cluster: newest.cluster,
-            promised: self.promise.map_or(epoch, |p| p.epoch),
+            promised: self.promise.map_or(epoch, |promise| promise.epoch),
             frozen: self.member.is_none(),
             hears_leader: self.member.is_some() && status.leader.is_some(),
-            term: status.term.max(stateful_status.term),
+            term: status.term.max(status_with_state.term),
             position: Position {
-                epoch: stateful.cluster.epoch,
+                epoch: member_with_state.cluster.epoch,
                 term,
                 index,
             },
-            commit: stateful_status.commit,
-            configuration: stateful_status.configuration,
+            commit: status_with_state.commit,
+            configuration: status_with_state.configuration,
         })
     }
 
@@ -215,7 +216,7 @@ impl Handler<BeginEpoch> for RaftPeer {
             .previous
             .take_if(can_begin)
             .ok_or(BeginRefused::NoState)?;
-        let epoch_start = EpochStart {
+        let epoch_start = RecoveredEpoch {
             cluster: begin.cluster,
             term: begin.term,
             configuration: first_configuration(self.id, begin.survivors),
@@ -235,7 +236,8 @@ impl Handler<BeginEpoch> for RaftPeer {
     }
 }
 
-/// The winner is the only voter. The other survivors are learners until the leader promotes them to voters.
+/// The first configuration of a new epoch. The winner is the only voter. The other survivors are learners until the
+/// leader promotes them to voters.
 fn first_configuration(winner: PeerId, survivors: BTreeMap<PeerId, Bytes>) -> Configuration {
     let learners = survivors.keys().copied().filter(|id| *id != winner);
     Configuration {

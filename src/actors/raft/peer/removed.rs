@@ -23,7 +23,7 @@ impl Handler<StopElections> for RaftPeer {
 }
 
 impl RaftPeer {
-    /// Lets the core tick again once there is a leader, or once this peer is in another epoch.
+    /// Lets the core tick again once there is a leader, or once this peer has left its epoch.
     pub(super) fn maybe_resume_elections(&mut self) {
         let member = self.member.as_ref();
         self.elections_stopped &= member.is_some_and(|member| member.raft.leader().is_none());
@@ -39,7 +39,7 @@ mod tests {
 
     use super::super::{EnvelopesReceived, StartRaft};
     use super::*;
-    use crate::actors::testing::peer::counted_peer;
+    use crate::actors::testing::peer::recorded_peer;
     use crate::raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Configuration, Envelope, Message, PeerId};
 
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
@@ -47,7 +47,7 @@ mod tests {
     #[actix::test]
     async fn a_removed_peer_asks_for_no_votes_until_a_leader_contacts_it() {
         tokio::time::pause();
-        let (peer, sent) = counted_peer();
+        let (peer, sent) = recorded_peer();
         let voters = || (1..=3).map(PeerId);
         let bootstrap = Some(Configuration {
             voters: voters().collect(),
@@ -65,11 +65,11 @@ mod tests {
             requests_votes().await,
             "a peer without a leader requests votes"
         );
-        let other = ClusterId {
+        let other_epoch = ClusterId {
             epoch: 1,
             ..CLUSTER
         };
-        peer.send(StopElections(other)).await.unwrap();
+        peer.send(StopElections(other_epoch)).await.unwrap();
         assert!(
             requests_votes().await,
             "a message for another epoch is ignored"
@@ -92,7 +92,7 @@ mod tests {
         peer.send(EnvelopesReceived(vec![heartbeat])).await.unwrap();
         assert!(
             requests_votes().await,
-            "elections resume after a leader's contact"
+            "elections resume after a message from a leader"
         );
     }
 }

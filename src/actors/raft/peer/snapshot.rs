@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Encodes a state, and yields to other tasks after each chunk.
 pub async fn encode(snapshot: Snapshot) -> Bytes {
     let mut encoder = snapshot.encoder();
-    while encoder.advance(CHUNK_BYTES) {
+    while encoder.encode_more(CHUNK_BYTES) {
         tokio::task::yield_now().await;
     }
     encoder.finish()
@@ -30,7 +30,7 @@ pub async fn encode(snapshot: Snapshot) -> Bytes {
 /// A state has been encoded.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Encoded {
+struct SnapshotEncoded {
     cluster: ClusterId,
     /// The index of the last log entry in the encoded state.
     index: Index,
@@ -41,15 +41,15 @@ impl RaftPeer {
     /// Encodes the applied state, because the core has asked for a snapshot. A second request during the encoding is
     /// ignored. The first snapshot serves both requests, because the core keeps all log entries after the first request.
     pub(super) fn make_snapshot(&mut self, ctx: &mut Context<Self>) {
-        let is_idle = |member: &&Member| member.encoding.is_none();
-        let Some(member) = self.member.as_ref().filter(is_idle) else {
+        let is_not_encoding = |member: &&Member| member.encoding_task.is_none();
+        let Some(member) = self.member.as_ref().filter(is_not_encoding) else {
             return;
         };
         let (cluster, index, snapshot) = (member.cluster, member.applied, member.store.snapshot());
-        let me = ctx.address();
+        let own_address = ctx.address();
         let encoding = async move {
             let data = encode(snapshot).await;
-            me.do_send(Encoded {
+            own_address.do_send(SnapshotEncoded {
                 cluster,
                 index,
                 data,
@@ -57,17 +57,17 @@ impl RaftPeer {
         };
         let task = ctx.spawn(encoding.into_actor(self));
         if let Some(member) = &mut self.member {
-            member.encoding = Some(task);
+            member.encoding_task = Some(task);
         }
     }
 }
 
-impl Handler<Encoded> for RaftPeer {
+impl Handler<SnapshotEncoded> for RaftPeer {
     type Result = ();
 
     /// Drops the snapshot if another epoch has begun, because the new epoch has a different log.
-    fn handle(&mut self, encoded: Encoded, ctx: &mut Self::Context) {
-        let Encoded {
+    fn handle(&mut self, encoded: SnapshotEncoded, ctx: &mut Self::Context) {
+        let SnapshotEncoded {
             cluster,
             index,
             data,
@@ -76,7 +76,7 @@ impl Handler<Encoded> for RaftPeer {
         let Some(member) = member.filter(|member| member.cluster == cluster) else {
             return;
         };
-        member.encoding = None;
+        member.encoding_task = None;
         tracing::debug!(
             index,
             bytes = data.len(),
@@ -101,8 +101,8 @@ mod tests {
     const VALUES: usize = 320;
     const VALUE_BYTES: usize = 64 << 10;
 
-    /// A voter that leads alone and holds a large state.
-    async fn leader() -> Addr<RaftPeer> {
+    /// Starts a leader that is the only voter, and fills its store with a large state.
+    async fn start_leader() -> Addr<RaftPeer> {
         let peer = silent_peer();
         let bootstrap = Some(Configuration {
             voters: [LEADER].into(),
@@ -119,13 +119,13 @@ mod tests {
             ..Transaction::default()
         };
         for number in 0..VALUES {
-            let proposed = Propose {
+            let proposal = Propose {
                 time_ms: 0,
                 term: None,
                 asked_before: None,
                 transactions: vec![(None, put(number))],
             };
-            let outcomes = peer.send(proposed).await.unwrap();
+            let outcomes = peer.send(proposal).await.unwrap();
             assert!(outcomes[0].is_ok(), "{outcomes:?}");
         }
         peer
@@ -168,15 +168,18 @@ mod tests {
     #[actix::test]
     async fn a_leader_stays_responsive_while_it_encodes_a_large_state() {
         tokio::time::pause();
-        let peer = leader().await;
+        let peer = start_leader().await;
         add_empty_learner(&peer).await;
         let replies = count_replies_until_snapshot(&peer).await;
         assert!(
             replies > 20,
             "the peer answered only {replies} times while encoding"
         );
-        let total = status(&peer).await.progress[&NEWCOMER].snapshot.unwrap().1;
-        assert!(total > (VALUES * VALUE_BYTES) as u64, "{total} bytes");
+        let snapshot_bytes = status(&peer).await.progress[&NEWCOMER].snapshot.unwrap().1;
+        assert!(
+            snapshot_bytes > (VALUES * VALUE_BYTES) as u64,
+            "{snapshot_bytes} bytes"
+        );
     }
 
     /// Asks for a snapshot, as the core does. Returns the handle of the encoding task that is running.
@@ -189,22 +192,22 @@ mod tests {
 
         fn handle(&mut self, _: RequestSnapshot, ctx: &mut Self::Context) -> Self::Result {
             self.make_snapshot(ctx);
-            self.member.as_ref()?.encoding
+            self.member.as_ref()?.encoding_task
         }
     }
 
     #[actix::test]
     async fn one_snapshot_is_made_at_a_time() {
         tokio::time::pause();
-        let peer = leader().await;
+        let peer = start_leader().await;
         add_empty_learner(&peer).await;
-        let first = peer.send(RequestSnapshot).await.unwrap();
-        assert!(first.is_some());
-        assert_eq!(peer.send(RequestSnapshot).await.unwrap(), first);
+        let first_task = peer.send(RequestSnapshot).await.unwrap();
+        assert!(first_task.is_some());
+        assert_eq!(peer.send(RequestSnapshot).await.unwrap(), first_task);
         count_replies_until_snapshot(&peer).await;
         assert_ne!(
             peer.send(RequestSnapshot).await.unwrap(),
-            first,
+            first_task,
             "a request after the first snapshot starts a new task"
         );
     }
@@ -213,9 +216,9 @@ mod tests {
     #[actix::test]
     async fn another_epochs_snapshot_is_dropped() {
         tokio::time::pause();
-        let peer = leader().await;
+        let peer = start_leader().await;
         let task = peer.send(RequestSnapshot).await.unwrap();
-        let late = Encoded {
+        let from_other_epoch = SnapshotEncoded {
             cluster: ClusterId {
                 epoch: 1,
                 ..CLUSTER
@@ -223,7 +226,7 @@ mod tests {
             index: 1_000_000,
             data: Bytes::new(),
         };
-        peer.send(late).await.unwrap();
+        peer.send(from_other_epoch).await.unwrap();
         assert_eq!(peer.send(RequestSnapshot).await.unwrap(), task);
     }
 }

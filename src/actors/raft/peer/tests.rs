@@ -1,4 +1,4 @@
-//! Tests that a leader becomes idle only if all members understand that.
+//! Tests that a leader becomes idle (sends fewer heartbeats) only if all members support the `Idle` message.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use tokio::time::sleep;
 use super::{EnvelopesReceived, GetStatus, StartRaft};
 use crate::actors::protocol::wire::Contact;
 use crate::actors::testing::host::contact;
-use crate::actors::testing::peer::counted_peer;
+use crate::actors::testing::peer::recorded_peer;
 use crate::raft::{ClusterId, Configuration, Envelope, Message, PeerId};
 
-/// Whether a leader without requests becomes idle within five seconds. Its only other member has the whole log, and
-/// answers all the time.
+/// Whether a leader without requests becomes idle within five seconds. The only other member has the contact `member`.
+/// That member reports every 50 ms that it has the whole log.
 async fn leader_idles_with(member: Contact) -> bool {
-    let (peer, sent) = counted_peer();
+    let (peer, sent) = recorded_peer();
     let (leader_id, member_id) = (PeerId(1), PeerId(2));
     let cluster = ClusterId { id: 7, epoch: 0 };
     let contacts = [
@@ -52,9 +52,9 @@ async fn a_leader_does_not_idle_while_a_member_runs_an_older_version() {
         leader_idles_with(contact(2)).await,
         "a leader should become idle if all members support that"
     );
-    let older = Contact {
+    let older_version = Contact {
         supports_idle: false,
         ..contact(2)
     };
-    assert!(!leader_idles_with(older).await);
+    assert!(!leader_idles_with(older_version).await);
 }

@@ -7,15 +7,16 @@ use actix::prelude::*;
 use super::RaftPeer;
 use crate::raft::{Input, PeerId};
 
-/// Transfer leadership to this voter. A peer that does not lead ignores this.
+/// Transfer leadership to this voter. A peer that is not the leader ignores this message.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
-pub struct Transfer(pub PeerId);
+pub struct TransferLeadership(pub PeerId);
 
-impl Handler<Transfer> for RaftPeer {
+impl Handler<TransferLeadership> for RaftPeer {
     type Result = ();
 
-    fn handle(&mut self, Transfer(target): Transfer, ctx: &mut Self::Context) {
+    fn handle(&mut self, message: TransferLeadership, ctx: &mut Self::Context) {
+        let TransferLeadership(target) = message;
         self.step(Input::Transfer(target), ctx);
     }
 }

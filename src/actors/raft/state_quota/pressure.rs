@@ -11,11 +11,11 @@ use std::rc::Rc;
 use crate::env::machine::Machine;
 
 /// Above this percentage of its memory limit, the process rejects writes that make the state larger. The remaining
-/// memory is needed for work in progress, and for one encoded snapshot of the state. If another node becomes the leader,
-/// that node also needs memory for the pods that it runs.
+/// memory is needed for work in progress, and for one encoded snapshot of the state. Also, another node may become the
+/// leader, and that node needs memory for the pods that it runs.
 const MEMORY_PERCENT_MAX: u64 = 50;
-/// The process's memory usage is read again after this many bytes of writes. The decoded objects may be a few hundred
-/// times larger than these bytes.
+/// The process's memory usage is read again after this many bytes of writes. The interval is short, because decoded
+/// objects may be a few hundred times larger than the written bytes.
 const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Tracks the process's memory usage. If the machine does not report it, all writes are allowed.
@@ -24,8 +24,8 @@ pub(super) struct MemoryMonitor {
     machine: Option<Rc<dyn Machine>>,
     limit: u64,
     resident: u64,
-    /// Bytes written since the memory was last read.
-    written: u64,
+    /// Bytes written since the memory usage was last read.
+    bytes_since_check: u64,
 }
 
 /// The process has too little memory left.
@@ -38,31 +38,31 @@ pub(super) struct MemoryPressure {
 }
 
 impl MemoryMonitor {
-    /// For a process that may use `limit` bytes.
-    pub(super) fn of(machine: Rc<dyn Machine>, limit: u64) -> Self {
+    /// Creates a monitor for a process that may use `limit` bytes. The first write reads the memory usage.
+    pub(super) fn new(machine: Rc<dyn Machine>, limit: u64) -> Self {
         Self {
             machine: Some(machine),
             limit,
             resident: 0,
-            written: CHECK_INTERVAL_BYTES,
+            bytes_since_check: CHECK_INTERVAL_BYTES,
         }
     }
 
     /// Counts a write of this many bytes. Fails if the process uses too much memory.
     pub(super) fn record_write(&mut self, bytes: u64) -> Result<(), MemoryPressure> {
-        self.written += bytes;
-        if self.written >= CHECK_INTERVAL_BYTES || self.is_high() {
-            self.written = 0;
+        self.bytes_since_check += bytes;
+        if self.bytes_since_check >= CHECK_INTERVAL_BYTES || self.is_usage_high() {
+            self.bytes_since_check = 0;
             let machine = self.machine.as_ref();
             self.resident = machine.and_then(|m| m.resident_bytes()).unwrap_or(0);
         }
         let (resident, limit) = (self.resident, self.limit);
-        (!self.is_high())
+        (!self.is_usage_high())
             .then_some(())
             .ok_or(MemoryPressure { resident, limit })
     }
 
-    fn is_high(&self) -> bool {
+    fn is_usage_high(&self) -> bool {
         self.resident > self.limit / 100 * MEMORY_PERCENT_MAX
     }
 }
@@ -75,15 +75,16 @@ mod tests {
 
     use super::*;
 
+    /// Reports the value in the cell as the process's memory usage.
     #[derive(Default)]
-    struct Process(Cell<u64>);
+    struct FakeMachine(Cell<u64>);
 
-    impl Machine for Process {
+    impl Machine for FakeMachine {
         fn register(&self, _: &Registry) -> Result<(), prometheus::Error> {
             Ok(())
         }
 
-        fn measure_thread(&self, _: &Registry) -> Result<(), prometheus::Error> {
+        fn measure_event_loop_lag(&self, _: &Registry) -> Result<(), prometheus::Error> {
             Ok(())
         }
 
@@ -94,25 +95,25 @@ mod tests {
 
     #[test]
     fn writes_are_refused_while_memory_usage_is_high() {
-        let process = Rc::new(Process::default());
-        let mut monitor = MemoryMonitor::of(process.clone(), 1_000);
+        let machine = Rc::new(FakeMachine::default());
+        let mut monitor = MemoryMonitor::new(machine.clone(), 1_000);
         assert_eq!(monitor.record_write(1), Ok(()));
-        process.0.set(501);
+        machine.0.set(501);
         assert_eq!(
             monitor.record_write(1),
             Ok(()),
-            "memory is not read for every write"
+            "the memory usage is not read for every write"
         );
         let error = MemoryPressure {
             resident: 501,
             limit: 1_000,
         };
         assert_eq!(monitor.record_write(CHECK_INTERVAL_BYTES), Err(error));
-        process.0.set(500);
+        machine.0.set(500);
         assert_eq!(
             monitor.record_write(1),
             Ok(()),
-            "high usage is read again at once"
+            "while the usage is high, every write reads it again"
         );
         assert_eq!(MemoryMonitor::default().record_write(u64::MAX), Ok(()));
     }

@@ -37,9 +37,18 @@ fn transaction_of(operation: Operation) -> Transaction {
     }
 }
 
-fn object(terminating: bool, bytes: usize) -> Bytes {
-    let time = terminating.then_some("2026-01-01T00:00:00Z");
-    let fields = json!({"metadata": {"deletionTimestamp": time}, "data": "x".repeat(bytes)});
+/// An object with this many bytes of data.
+fn object(bytes: usize) -> Bytes {
+    encode_object(None, bytes)
+}
+
+/// Like [`object`], but marked for deletion.
+fn terminating_object(bytes: usize) -> Bytes {
+    encode_object(Some("2026-01-01T00:00:00Z"), bytes)
+}
+
+fn encode_object(deleted_at: Option<&str>, bytes: usize) -> Bytes {
+    let fields = json!({"metadata": {"deletionTimestamp": deleted_at}, "data": "x".repeat(bytes)});
     Bytes::from(fields.to_string())
 }
 
@@ -47,7 +56,7 @@ fn object(terminating: bool, bytes: usize) -> Bytes {
 struct Cluster {
     store: Store,
     quota: StateQuota,
-    written: u64,
+    write_count: u64,
 }
 
 impl Cluster {
@@ -55,10 +64,10 @@ impl Cluster {
     fn write(&mut self, operation: Operation) -> Result<(), Refused> {
         let transaction = transaction_of(operation);
         self.quota.admit(&self.store.view(), &transaction)?;
-        self.written += 1;
+        self.write_count += 1;
         let id = ProposalId {
             origin: 1,
-            sequence: self.written,
+            sequence: self.write_count,
         };
         let command = Command {
             id,
@@ -74,7 +83,7 @@ impl Cluster {
     fn fill(&mut self, prefix: &str, bytes: usize) -> usize {
         let is_accepted = |index: &usize| {
             let key = format!("{prefix}{index}");
-            self.write(put(&key, object(false, bytes))).is_ok()
+            self.write(put(&key, object(bytes))).is_ok()
         };
         (0..100_000).take_while(is_accepted).count()
     }
@@ -88,7 +97,7 @@ fn cluster() -> Cluster {
     Cluster {
         store: Store::new(),
         quota: quota(&[("n1", QUOTA)]),
-        written: 0,
+        write_count: 0,
     }
 }
 
@@ -117,7 +126,7 @@ fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
             cluster.used() > QUOTA - (bytes as u64 + 1_000),
             "{accepted}"
         );
-        let more = || put("configmaps/a/more", object(false, bytes));
+        let more = || put("configmaps/a/more", object(bytes));
         let refused = cluster.write(more()).unwrap_err();
         let status = refused.status();
         assert_eq!(status.code, 507);
@@ -133,23 +142,19 @@ fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
 #[test]
 fn a_full_state_still_accepts_the_writes_that_keep_the_cluster_running() {
     let mut cluster = cluster();
-    cluster.write(put("nodes/n1", object(false, 100))).unwrap();
-    (cluster.write(put("pods/a/p", object(false, 100)))).unwrap();
+    cluster.write(put("nodes/n1", object(100))).unwrap();
+    (cluster.write(put("pods/a/p", object(100)))).unwrap();
     cluster.fill("configmaps/a/", 100);
-    assert!(cluster.write(put("pods/a/q", object(false, 100))).is_err());
+    assert!(cluster.write(put("pods/a/q", object(100))).is_err());
     // These writes must succeed: a larger status, a new Node, a new lease, and the Event that warns of a full state.
-    cluster
-        .write(put("pods/a/p", object(false, 4_000)))
-        .unwrap();
-    cluster
-        .write(put("nodes/n2", object(false, 4_000)))
-        .unwrap();
+    cluster.write(put("pods/a/p", object(4_000))).unwrap();
+    cluster.write(put("nodes/n2", object(4_000))).unwrap();
     let lease = "leases.coordination.k8s.io/kube-node-lease/n1";
-    cluster.write(put(lease, object(false, 500))).unwrap();
+    cluster.write(put(lease, object(500))).unwrap();
     let alarm_event = "events/default/kube-system.17b";
-    cluster.write(put(alarm_event, object(false, 500))).unwrap();
+    cluster.write(put(alarm_event, object(500))).unwrap();
     // A write that makes an object smaller is accepted, however large the object is.
-    let smaller = put("configmaps/a/0", object(false, 99));
+    let smaller = put("configmaps/a/0", object(99));
     cluster.write(smaller).unwrap();
 }
 
@@ -157,23 +162,23 @@ fn a_full_state_still_accepts_the_writes_that_keep_the_cluster_running() {
 #[test]
 fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     let mut cluster = cluster();
-    cluster.write(put("nodes/n1", object(false, 100))).unwrap();
+    cluster.write(put("nodes/n1", object(100))).unwrap();
     let objects = cluster.fill("configmaps/a/", 10_000);
-    let larger = |index: usize| put(&format!("configmaps/a/{index}"), object(false, 18_000));
+    let larger = |index: usize| put(&format!("configmaps/a/{index}"), object(18_000));
     let grown = (0..objects).take_while(|index| cluster.write(larger(*index)).is_ok());
     let grown = grown.count();
     assert!(0 < grown && grown < objects, "{grown} of {objects}");
     assert!(cluster.used() <= QUOTA + QUOTA / RESERVE_DIVISOR / 2);
-    cluster
-        .write(put("nodes/n1", object(false, 8_000)))
-        .unwrap();
+    cluster.write(put("nodes/n1", object(8_000))).unwrap();
     for index in grown..objects {
         let key = format!("configmaps/a/{index}");
-        cluster.write(put(&key, object(true, 10_000))).unwrap();
-        let again = put(&key, object(true, 10_100));
+        cluster
+            .write(put(&key, terminating_object(10_000)))
+            .unwrap();
+        let larger_again = put(&key, terminating_object(10_100));
         assert!(
-            cluster.write(again).is_err(),
-            "only the first deletion mark is exempt"
+            cluster.write(larger_again).is_err(),
+            "only the write that marks an object for deletion may exceed the limit"
         );
     }
     let key = "configmaps/a/0".to_owned();
@@ -194,11 +199,11 @@ fn the_number_of_events_has_a_separate_limit() {
     cluster.write(put("events/a/more", "{}")).unwrap();
     let mut recounted = quota(&[("n1", QUOTA)]);
     recounted.recount_events(&cluster.store.view());
-    assert_eq!(recounted.events, EVENTS_MAX);
+    assert_eq!(recounted.event_count, EVENTS_MAX);
 }
 
 #[test]
-fn a_node_that_is_too_small_logs_an_error() {
+fn a_snapshot_larger_than_the_nodes_quota_gives_an_error_message() {
     let members = [
         (PeerId(1), contact("n1", 1 << 30)),
         (PeerId(2), contact("n2", QUOTA)),
@@ -207,7 +212,7 @@ fn a_node_that_is_too_small_logs_an_error() {
         contacts: members.into(),
         ..Configuration::default()
     };
-    let error_for = |id, bytes| quota_error(PeerId(id), &configuration, bytes);
+    let error_for = |id, bytes| oversized_snapshot_error(PeerId(id), &configuration, bytes);
     assert_eq!(error_for(1, QUOTA + 1), None);
     assert_eq!(error_for(2, QUOTA), None);
     let message = error_for(2, 200 << 20).unwrap();
@@ -230,5 +235,5 @@ fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
     let mut cluster = cluster();
     cluster.fill("pods/a/", 100_000);
     cluster.fill("nodes//spot-", 1_000);
-    cluster.write(put(REVOKED, object(false, 2_000))).unwrap();
+    cluster.write(put(REVOKED_KEY, object(2_000))).unwrap();
 }

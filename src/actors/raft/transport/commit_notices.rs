@@ -2,8 +2,8 @@
 //! index. The next append to the same peer usually carries that index too, and then the notice is dropped.
 //!
 //! So during a stream of writes, no separate notices are sent, and peers wake up less often. Writes do not get slower,
-//! because the leader answers them. Linearizable reads do not get slower either, because they ask the leader for its
-//! commit index. All other messages are sent at once.
+//! because the leader answers a write without waiting for the notices. Linearizable reads do not get slower either,
+//! because they ask the leader for its commit index. All other messages are sent at once.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ pub(super) const NOTICE_DELAY_MS: u64 = 1;
 
 /// The newest unsent commit notice for each peer.
 #[derive(Debug, Default)]
-pub(super) struct Notices {
+pub(super) struct DelayedNotices {
     delayed: BTreeMap<PeerId, Envelope>,
 }
 
-impl Notices {
-    /// Returns what must be sent to this peer now. Holds back the newest commit notice.
+impl DelayedNotices {
+    /// Returns the envelopes that must be sent to this peer now. Holds back the newest commit notice.
     pub(super) fn delay_notices(
         &mut self,
         peer: PeerId,
         envelopes: Vec<Envelope>,
     ) -> Vec<Envelope> {
         let is_notice = |envelope: &Envelope| matches!(envelope.message, Message::Committed { .. });
-        let (commits, immediate): (Vec<_>, Vec<_>) = envelopes.into_iter().partition(is_notice);
-        if let Some(newest) = commits.into_iter().next_back() {
+        let (notices, immediate): (Vec<_>, Vec<_>) = envelopes.into_iter().partition(is_notice);
+        if let Some(newest) = notices.into_iter().next_back() {
             self.delayed.insert(peer, newest);
         }
         if let Some(delayed) = self.delayed.get(&peer)
@@ -40,7 +40,7 @@ impl Notices {
         immediate
     }
 
-    /// All notices that are held back, to be sent.
+    /// Removes and returns all delayed notices. The caller sends them.
     pub(super) fn take(&mut self) -> BTreeMap<PeerId, Envelope> {
         std::mem::take(&mut self.delayed)
     }
@@ -51,7 +51,7 @@ impl Notices {
     }
 }
 
-/// Whether this message carries the notice's commit index, or a later one.
+/// Whether `envelope` carries the notice's commit index, or a later one.
 fn makes_redundant(envelope: &Envelope, notice: &Envelope) -> bool {
     let commit_index = |envelope: &Envelope| -> Option<Index> {
         match envelope.message {
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_newest_notice_is_dropped_when_an_append_carries_its_index() {
-        let mut notices = Notices::default();
+        let mut notices = DelayedNotices::default();
         assert_eq!(notices.delay_notices(PEER, vec![notice(4)]), []);
         assert_eq!(notices.delay_notices(PEER, vec![notice(5)]), []);
         let earlier = append(4);
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_notice_stays_delayed_after_an_append_with_a_lower_commit_index() {
-        let mut notices = Notices::default();
+        let mut notices = DelayedNotices::default();
         let together = vec![append(4), notice(5)];
         assert_eq!(notices.delay_notices(PEER, together), [append(4)]);
         assert_eq!(notices.take(), BTreeMap::from([(PEER, notice(5))]));
@@ -124,13 +124,13 @@ mod tests {
 
     #[test]
     fn a_notice_stays_delayed_after_unrelated_messages() {
-        let mut notices = Notices::default();
+        let mut notices = DelayedNotices::default();
         notices.delay_notices(PEER, vec![notice(4)]);
         notices.delay_notices(PeerId(3), vec![append(4)]);
         let other = envelope(9, Message::TimeoutNow);
         assert_eq!(notices.delay_notices(PEER, vec![other.clone()]), [other]);
-        let before = envelope(2, append(9).message);
-        notices.delay_notices(PEER, vec![before]);
+        let from_earlier_term = envelope(2, append(9).message);
+        notices.delay_notices(PEER, vec![from_earlier_term]);
         assert_eq!(notices.take(), BTreeMap::from([(PEER, notice(4))]));
     }
 }

@@ -1,7 +1,8 @@
 //! Requests the certificates of this node's pods (`podCertificate`) from the leader. The agent receives the
 //! certificates together with the pods' tokens.
 //!
-//! Workers and members both ask the leader, so there is only one code path. `worker/renewal.rs` decides when to ask.
+//! Unlike tokens, certificates are requested from the leader by all nodes, including members. `worker/renewal.rs`
+//! decides when to ask.
 
 use actix::prelude::*;
 
@@ -13,8 +14,8 @@ use crate::actors::protocol::workers::{PodCertificateCall, PodName};
 use crate::agent::{Desired, Input, Uid};
 use crate::resource::pod_certificate::Verdict;
 
-/// The maximum number of requests per check. A request may need a new key, and generating a key blocks the thread that
-/// also runs Raft for a millisecond.
+/// The maximum number of requests per call of `ask_for_certificates`. A request may need a new key. Generating a key
+/// blocks the thread for a millisecond, and the same thread runs Raft.
 const REQUESTS_MAX: usize = 16;
 
 /// A certificate request to the leader has returned a result, or has failed.
@@ -23,6 +24,7 @@ const REQUESTS_MAX: usize = 16;
 pub(super) struct CertificateAnswered {
     uid: Uid,
     source_id: u64,
+    /// The signer's response; `None` if the call failed.
     verdict: Option<Verdict>,
 }
 
@@ -33,16 +35,16 @@ impl NodeAgent {
         let Some(issuer) = &self.tokens.issuer else {
             return;
         };
-        let mut due = Vec::new();
+        let mut due_renewals = Vec::new();
         for (uid, pod) in &mut self.tokens.pods {
             let renewals = pod.certificates.values_mut();
             let renewals = renewals.filter(|renewal| renewal.due().is_some_and(|due| due <= now));
             let key = pod.data_key.key();
-            due.extend(renewals.map(|renewal| (uid, key, renewal)));
+            due_renewals.extend(renewals.map(|renewal| (uid, key, renewal)));
         }
-        due.sort_by_key(|(.., renewal)| renewal.due());
-        for (uid, key, renewal) in due.into_iter().take(REQUESTS_MAX) {
-            let Some(stub) = renewal.begin_request(now, &issuer.entropy) else {
+        due_renewals.sort_by_key(|(.., renewal)| renewal.due());
+        for (uid, key, renewal) in due_renewals.into_iter().take(REQUESTS_MAX) {
+            let Some(signing_request) = renewal.begin_request(now, &issuer.entropy) else {
                 continue;
             };
             let (uid, source_id, me) = (uid.clone(), renewal.source().id(), ctx.address());
@@ -51,7 +53,7 @@ impl NodeAgent {
                 name: key.name.clone(),
                 uid: uid.clone(),
             };
-            let stub = stub.into();
+            let stub = signing_request.into();
             let call = Call::GetPodCertificate(Box::new(PodCertificateCall {
                 pod,
                 source: source_id,
@@ -76,15 +78,16 @@ impl NodeAgent {
 impl Handler<CertificateAnswered> for NodeAgent {
     type Result = ();
 
-    fn handle(&mut self, answered: CertificateAnswered, ctx: &mut Self::Context) {
-        let Some(pod) = self.tokens.pods.get_mut(&answered.uid) else {
+    fn handle(&mut self, answer: CertificateAnswered, ctx: &mut Self::Context) {
+        let Some(pod) = self.tokens.pods.get_mut(&answer.uid) else {
             return;
         };
-        let Some(renewal) = pod.certificates.get_mut(&answered.source_id) else {
+        let Some(renewal) = pod.certificates.get_mut(&answer.source_id) else {
             return;
         };
         let now = self.clock.since_boot().as_secs() as i64;
-        if !renewal.on_answered(answered.verdict, now, self.clock.wall()) {
+        let has_changed = renewal.on_answered(answer.verdict, now, self.clock.wall());
+        if !has_changed {
             return;
         }
         if let (Some(reason), Some(notes)) = (renewal.refusal(), &self.notes) {
@@ -92,13 +95,14 @@ impl Handler<CertificateAnswered> for NodeAgent {
             notes.do_send(PodNotes(vec![PodNote {
                 namespace: key.namespace.clone(),
                 name: key.name.clone(),
-                uid: answered.uid,
+                uid: answer.uid,
                 is_warning: true,
                 reason: "FailedMount".to_owned(),
                 message: format!("the certificate of signer {signer:?} is not renewed: {reason}"),
             }]));
         }
-        // Pass the certificate on only if the pod already has its tokens. Otherwise the pod would start without tokens.
+        // Give the agent the certificate only if the pod already has its tokens. Otherwise the pod would start without
+        // tokens.
         if pod.merged_data.is_some() && pod.merge_data() {
             let desired = Desired {
                 leader_term: self.tokens.leader_term,

@@ -10,18 +10,19 @@ use tracing::error;
 
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
 use crate::agent::{Data, DesiredPod, Uid};
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
 /// A decoded assignment.
 #[derive(Default)]
-pub(super) struct Decoded {
-    pub(super) maps: Vec<(Read, Option<Arc<Data>>)>,
+pub(super) struct DecodedAssignment {
+    /// The ConfigMaps, Secrets and volumes that the pods read. `None` means that the object is absent or unreadable.
+    pub(super) maps: Vec<(ReadTarget, Option<Arc<Data>>)>,
     pub(super) pods: Vec<DesiredPod>,
     /// UIDs of the pods that cannot be decoded.
     pub(super) unreadable: Vec<Uid>,
 }
 
-impl Decoded {
+impl DecodedAssignment {
     /// Creates the result for an assignment that cannot be decoded at all.
     pub(super) fn unreadable(uids: Vec<Uid>) -> Self {
         Self {
@@ -39,8 +40,8 @@ pub(super) fn total_bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
 }
 
 /// Decodes all objects and pods of an assignment.
-pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decoded {
-    let mut decoded = Decoded::default();
+pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> DecodedAssignment {
+    let mut decoded = DecodedAssignment::default();
     for WireMap { read, object } in maps {
         let data = object.map(|json| decode_data(&read, &json)).transpose();
         let data = data.unwrap_or_else(|error| {
@@ -63,13 +64,13 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     decoded
 }
 
-fn decode_data(read: &Read, json: &Bytes) -> Result<Data, serde_json::Error> {
+fn decode_data(read: &ReadTarget, json: &Bytes) -> Result<Data, serde_json::Error> {
     fn decode<T: DeserializeOwned + Into<Data>>(json: &Bytes) -> Result<Data, serde_json::Error> {
         serde_json::from_slice::<T>(json).map(Into::into)
     }
     match read {
-        Read::ConfigMap(_) => decode::<ConfigMap>(json),
-        Read::Secret(_) | Read::Tokens(_) => decode::<Secret>(json),
-        Read::Claim(_) => decode::<PersistentVolume>(json),
+        ReadTarget::ConfigMap(_) => decode::<ConfigMap>(json),
+        ReadTarget::Secret(_) | ReadTarget::Tokens(_) => decode::<Secret>(json),
+        ReadTarget::Claim(_) => decode::<PersistentVolume>(json),
     }
 }

@@ -1,4 +1,4 @@
-//! Answers the leader's poll with a description of the node: its capacity, its problems, and what its pods use.
+//! Answers the leader's poll with a description of the node: its capacity, its problems, and its pods' resource usage.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between two measurements of usage grows by this much for each running pod, because a measurement reads
 /// several files for each container. With up to 20 pods, usage is measured at every poll.
 const USAGE_INTERVAL_PER_POD: Duration = Duration::from_millis(90);
-/// The longest interval between measurements. The leader polls every 2 s, so usage is then measured every 10 s, as in
-/// the kubelet.
+/// The longest interval between measurements. Usage is only measured when the leader polls, which happens every 2 s. So
+/// this value results in a measurement every 10 s, as in the kubelet.
 const USAGE_INTERVAL_MAX: Duration = Duration::from_secs(9);
 
 impl Handler<DescribeNode> for NodeAgent {
@@ -48,7 +48,7 @@ impl Handler<DescribeNode> for NodeAgent {
         Box::pin(async move {
             let range_result = runtime.use_pod_range(request.pod_range.as_deref()).await;
             if let Err(error) = range_result {
-                // Listing containers fails for the same reason, but this error message is more precise.
+                // This replaces the error of the last listing, which has the same cause but is less precise.
                 description.problem = Some(error.to_string());
             }
             // The version is asked for at each poll, because the answer also shows that the engine works.

@@ -14,14 +14,16 @@ use tracing::{info, warn};
 
 use super::NodeAgent;
 use crate::actors::protocol::node_messages::LeasePods;
-use crate::agent::{Input, LeaderTerm, Leased, Leases};
+use crate::agent::{Input, LeaderTerm, LeaseGrant, Leases};
 use crate::env::checkpoint::{Checkpoint, NoCheckpoint};
 
-/// Saves the leases to a checkpoint, and remembers the last saved value.
+/// Saves the leases to a [`Checkpoint`], which outlives this process, and remembers the last saved value.
 pub struct LeaseStore {
     checkpoint: Rc<dyn Checkpoint>,
+    /// The id of this boot of the machine.
     boot: String,
     last_saved: Leases,
+    /// The last write failed. A series of failures is logged only once.
     has_failed: bool,
 }
 
@@ -65,7 +67,9 @@ impl LeaseStore {
         let saved = SavedLeases { boot, leases };
         let bytes = serde_json::to_vec(&saved).expect("serialising strings and times cannot fail");
         let result = self.checkpoint.put(&bytes);
-        if let (Err(error), false) = (&result, self.has_failed) {
+        if let Err(error) = &result
+            && !self.has_failed
+        {
             warn!(%error, "cannot save the leases of unique pods: a restart of this process will stop these pods");
         }
         self.has_failed = result.is_err();
@@ -108,7 +112,7 @@ impl Handler<LeasePods> for NodeAgent {
         } = lease;
         let leader_term = LeaderTerm { epoch, term };
         self.step(
-            Input::Leased(Leased {
+            Input::LeaseGrant(LeaseGrant {
                 leader_term,
                 until,
                 start,

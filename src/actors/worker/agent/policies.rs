@@ -1,7 +1,8 @@
 //! Delays the start of pod sandboxes until the NetworkPolicies are enforced on this machine.
 //!
 //! A machine that has just started may get its pods from the leader before it has a copy of the state, which contains
-//! the policies. The starts wait outside of the operation queue, so that they do not block other operations.
+//! the policies. The delayed ("held") starts wait outside of the operation queue, so that they do not block other
+//! operations.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use super::{NodeAgent, QueuedOperation};
 use crate::agent::{Failure, Input, Operation, Outcome};
 use crate::env::data_plane::DataPlane;
 
-/// At this interval, all waiting starts are reported as failed. The pods then show why they wait, and can be deleted.
-/// The agent retries the failed starts.
+/// Each time this timeout passes, all held starts are reported as failed. The pods' statuses then show why the pods
+/// wait, and the pods can be deleted. The agent retries the failed starts.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sandbox starts that wait for the policies. Each pod has at most one waiting start.
@@ -32,7 +33,7 @@ struct PoliciesLoaded;
 struct HeldTooLong;
 
 impl NodeAgent {
-    /// Delays the start of pods that have their own address until this data plane has loaded its policies.
+    /// Makes pods wait until `data_plane` has loaded the NetworkPolicies. Pods on the host's network do not wait.
     #[must_use]
     pub fn with_policy_wait(self, data_plane: Rc<dyn DataPlane>) -> Self {
         let starts = Vec::new();
@@ -48,7 +49,7 @@ impl NodeAgent {
             return;
         };
         let (data_plane, me) = (held.data_plane.clone(), ctx.address());
-        let waiting = async move {
+        let wait_task = async move {
             while timeout(HOLD_TIMEOUT, data_plane.wait_for_policies())
                 .await
                 .is_err()
@@ -57,9 +58,10 @@ impl NodeAgent {
             }
             me.do_send(PoliciesLoaded);
         };
-        ctx.spawn(waiting.into_actor(self));
+        ctx.spawn(wait_task.into_actor(self));
     }
 
+    /// Queues an operation. A sandbox start that needs the policies is held instead, until they are loaded.
     pub(super) fn queue_or_hold(&mut self, queued: QueuedOperation) {
         let needs_policies =
             matches!(&queued.2, Operation::StartSandbox(spec) if !spec.host_network);

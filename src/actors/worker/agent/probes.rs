@@ -7,22 +7,23 @@ use actix::prelude::*;
 use super::NodeAgent;
 use crate::actors::protocol::node_messages::PodNote;
 use crate::actors::worker::checks::check;
-use crate::agent::{Check, Input, Note, Probing, Verdict};
+use crate::agent::{Check, Input, Note, PlannedProbe, Verdict};
 
 /// The maximum number of concurrent probe commands. Each command takes a few milliseconds of CPU. If a hundred commands
 /// started together, they would all time out, and healthy containers would be restarted.
 pub(super) const COMMANDS_MAX: usize = 8;
 
+/// A probe has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Probed {
-    probing: Box<Probing>,
+pub(super) struct ProbeEnded {
+    probing: Box<PlannedProbe>,
     verdict: Verdict,
 }
 
 impl NodeAgent {
     /// Starts a probe when it is due. A container has at most one probe of each kind.
-    pub(super) fn probe(&self, probing: Box<Probing>, ctx: &Context<Self>) {
+    pub(super) fn probe(&self, probing: Box<PlannedProbe>, ctx: &Context<Self>) {
         let delay = probing.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (probe_permits, me) = (Rc::clone(&self.probe_permits), ctx.address());
@@ -43,15 +44,15 @@ impl NodeAgent {
             );
             let verdict = running_check.await;
             drop(permit);
-            me.do_send(Probed { probing, verdict });
+            me.do_send(ProbeEnded { probing, verdict });
         });
     }
 }
 
-impl Handler<Probed> for NodeAgent {
+impl Handler<ProbeEnded> for NodeAgent {
     type Result = ();
 
-    fn handle(&mut self, Probed { probing, verdict }: Probed, ctx: &mut Self::Context) {
+    fn handle(&mut self, ProbeEnded { probing, verdict }: ProbeEnded, ctx: &mut Self::Context) {
         self.step(Input::Probed { probing, verdict }, ctx);
     }
 }

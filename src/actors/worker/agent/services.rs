@@ -1,4 +1,5 @@
-//! Passes the list of Services to the agent, which adds their addresses to the containers' environment variables.
+//! Passes the list of Services to the agent, which adds their addresses to the environment variables of containers that
+//! start later.
 
 use actix::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Connects clients to containers and ports of this node's pods.
+//! Serves `kubectl logs`, `exec`, `attach` and `port-forward` for this node's pods.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(8);
 impl Handler<ReadLog> for NodeAgent {
     type Result = ResponseFuture<Result<LogStream, Status>>;
 
-    fn handle(&mut self, read: ReadLog, _: &mut Self::Context) -> Self::Result {
-        let options = read.options;
+    fn handle(&mut self, request: ReadLog, _: &mut Self::Context) -> Self::Result {
+        let options = request.options;
         let id = self
             .agent
-            .container_id(&read.uid, &read.container, options.previous);
-        let (container, pod) = (read.container, read.pod);
+            .container_id(&request.uid, &request.container, options.previous);
+        let (container, pod) = (request.container, request.pod);
         let Some(id) = id else {
             let kind = if options.previous {
                 "previous terminated "
@@ -50,11 +50,11 @@ impl Handler<ReadLog> for NodeAgent {
         };
         let runtime = Rc::clone(&self.runtime);
         Box::pin(async move {
-            let opened = runtime.open_log(&id, &query);
-            let opened = tokio::time::timeout(OPEN_LOG_TIMEOUT, opened).await;
+            let open_log = runtime.open_log(&id, &query);
+            let open_result = tokio::time::timeout(OPEN_LOG_TIMEOUT, open_log).await;
             let timeout_error =
                 |_| Status::internal("the container engine does not answer: no log");
-            let pieces = opened.map_err(timeout_error)?;
+            let pieces = open_result.map_err(timeout_error)?;
             let pieces = pieces.map_err(|error| bad_request(error.to_string()))?;
             Ok(forward_log(pieces, &options))
         })
@@ -66,18 +66,18 @@ impl Handler<ConnectStream> for NodeAgent {
 
     fn handle(
         &mut self,
-        ConnectStream(open): ConnectStream,
+        ConnectStream(request): ConnectStream,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let (uid, runtime) = (&open.uid, Rc::clone(&self.runtime));
-        let not_running = |what: String| {
-            let message = format!("{what} of pod {:?} does not run", open.pod);
+        let (uid, runtime) = (&request.uid, Rc::clone(&self.runtime));
+        let not_running_error = |what: String| {
+            let message = format!("{what} of pod {:?} does not run", request.pod);
             Box::pin(std::future::ready(Err(bad_request(message))))
         };
-        match open.target {
+        match request.target {
             StreamTarget::Port(port) => {
                 let Some(id) = self.agent.sandbox_id(uid) else {
-                    return not_running("the sandbox".to_owned());
+                    return not_running_error("the sandbox".to_owned());
                 };
                 Box::pin(async move { runtime.connect(&id, port).await.map_err(exec_error_status) })
             }
@@ -88,7 +88,7 @@ impl Handler<ConnectStream> for NodeAgent {
                 terminal,
             } => {
                 let Some(id) = self.agent.container_id(uid, &container, false) else {
-                    return not_running(format!("container {container:?}"));
+                    return not_running_error(format!("container {container:?}"));
                 };
                 let spec = ExecSpec {
                     command,
@@ -101,7 +101,7 @@ impl Handler<ConnectStream> for NodeAgent {
                 let id = self.agent.container_id(uid, &container, false);
                 let definition = self.agent.definition(uid, &container);
                 let Some((id, definition)) = id.zip(definition) else {
-                    return not_running(format!("container {container:?}"));
+                    return not_running_error(format!("container {container:?}"));
                 };
                 let spec = AttachSpec {
                     stdin: stdin && definition.stdin == Some(true),

@@ -26,11 +26,12 @@ impl Handler<PodReports> for ReportSink {
     fn handle(&mut self, _: PodReports, _: &mut Self::Context) {}
 }
 
+/// Starts an agent whose engine answers after `delay`.
 fn agent(delay: &Rc<Cell<Duration>>) -> Addr<NodeAgent> {
-    agent_on(IdleRuntime::new(delay.clone()))
+    agent_with_runtime(IdleRuntime::new(delay.clone()))
 }
 
-fn agent_on(runtime: IdleRuntime) -> Addr<NodeAgent> {
+fn agent_with_runtime(runtime: IdleRuntime) -> Addr<NodeAgent> {
     let info = NodeInfo {
         name: "n1".into(),
         addresses: Vec::new(),
@@ -77,28 +78,32 @@ async fn an_unreadable_pod_does_not_block_other_pods() {
         upsert,
         remove: Vec::new(),
     };
-    let good = |uid| pod(uid, serde_json::json!("image"));
-    let bad = |uid| pod(uid, serde_json::json!({ "of": "a later version" }));
+    let readable_pod = |uid| pod(uid, serde_json::json!("image"));
+    let unreadable_pod = |uid| pod(uid, serde_json::json!({ "of": "a later version" }));
     agent
-        .send(assign(vec![bad("a"), good("b")]))
+        .send(assign(vec![unreadable_pod("a"), readable_pod("b")]))
         .await
         .unwrap()
         .unwrap();
     assert_eq!(active_pods().await, 1);
     let delta = AssignPods {
         full: false,
-        ..assign(vec![good("c")])
+        ..assign(vec![readable_pod("c")])
     };
     agent.send(delta).await.unwrap().unwrap();
     assert_eq!(active_pods().await, 2);
     // An earlier, readable version of pod "b" is running. The unreadable update does not stop the pod.
     agent
-        .send(assign(vec![bad("b"), good("c")]))
+        .send(assign(vec![unreadable_pod("b"), readable_pod("c")]))
         .await
         .unwrap()
         .unwrap();
     assert_eq!(active_pods().await, 2);
-    agent.send(assign(vec![bad("b")])).await.unwrap().unwrap();
+    agent
+        .send(assign(vec![unreadable_pod("b")]))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(active_pods().await, 1);
 }
 
@@ -119,15 +124,16 @@ async fn a_hanging_listing_times_out_and_is_retried() {
     );
 }
 
-/// The engine is busy with other pods. When the unique pod reaches the front of the queue, its lease has expired.
+/// The engine is busy with other pods. When the unique pod (a StatefulSet's pod) reaches the front of the queue, its
+/// lease has expired.
 #[actix::test]
 async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.sandbox_start_delay = Some(LEASE + Duration::from_secs(1));
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
-    let agent = agent_on(runtime);
-    let ordinary = (0..OPERATIONS_MAX).map(|n| pod(&format!("a{n}"), json!("image")));
+    let agent = agent_with_runtime(runtime);
+    let ordinary_pods = (0..OPERATIONS_MAX).map(|n| pod(&format!("a{n}"), json!("image")));
     let mut unique = pod("z", json!("image"));
     let mut object: Value = serde_json::from_slice(&unique.pod).unwrap();
     object["metadata"]["ownerReferences"] = json!([
@@ -139,7 +145,7 @@ async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
         term: 1,
         full: true,
         maps: Vec::new(),
-        upsert: ordinary.chain([unique]).collect(),
+        upsert: ordinary_pods.chain([unique]).collect(),
         remove: Vec::new(),
     };
     agent.send(assign).await.unwrap().unwrap();
@@ -166,14 +172,14 @@ async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
 async fn a_node_is_ready_even_if_its_engine_reports_no_usage() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
-    runtime.hides_usage = true;
-    let described = agent_on(runtime)
+    runtime.usage_hangs = true;
+    let description = agent_with_runtime(runtime)
         .send(DescribeNode::default())
         .await
         .unwrap();
-    assert_eq!(described.problem, None);
-    assert_eq!(described.container_runtime_version, "idle://1");
-    assert!(described.usage_missing);
+    assert_eq!(description.problem, None);
+    assert_eq!(description.container_runtime_version, "idle://1");
+    assert!(description.usage_missing);
 }
 
 #[actix::test]
@@ -181,7 +187,7 @@ async fn pods_with_hanging_sandboxes_do_not_block_other_pods() {
     tokio::time::pause();
     let runtime = IdleRuntime::new(Rc::default());
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
-    let agent = agent_on(runtime);
+    let agent = agent_with_runtime(runtime);
     let pods = (0..2 * OPERATIONS_MAX).map(|n| pod(&format!("p{n:02}"), json!("image")));
     let assign = AssignPods {
         epoch: 0,
@@ -238,21 +244,21 @@ async fn the_status_of_a_large_pod_is_computed_quickly() {
         }),
     };
     runtime.inventory.containers = (0..CONTAINERS).map(exited_container).collect();
-    let agent = agent_on(runtime);
-    let mut large = pod("a", json!("image"));
-    let mut object: Value = serde_json::from_slice(&large.pod).unwrap();
+    let agent = agent_with_runtime(runtime);
+    let mut large_pod = pod("a", json!("image"));
+    let mut object: Value = serde_json::from_slice(&large_pod.pod).unwrap();
     let containers = |kind: &str| {
         let container = |n| json!({ "name": format!("{kind}-{n}"), "image": "image" });
         (0..CONTAINERS).map(container).collect::<Value>()
     };
     object["spec"] = json!({ "initContainers": containers("i"), "containers": containers("c") });
-    large.pod = object.to_string().into();
+    large_pod.pod = object.to_string().into();
     let assign = AssignPods {
         epoch: 0,
         term: 1,
         full: true,
         maps: Vec::new(),
-        upsert: vec![large],
+        upsert: vec![large_pod],
         remove: Vec::new(),
     };
     // Wait until the existing containers have been listed.
@@ -265,11 +271,13 @@ async fn the_status_of_a_large_pod_is_computed_quickly() {
 }
 
 #[actix::test]
-async fn a_node_whose_pods_cannot_have_addresses_says_why() {
+async fn a_pod_network_error_appears_in_the_nodes_description() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.network_problem = Some("range A overlaps B".to_owned());
-    let described = agent_on(runtime).send(DescribeNode::default()).await;
-    let problem = described.unwrap().problem.unwrap();
+    let description = agent_with_runtime(runtime)
+        .send(DescribeNode::default())
+        .await;
+    let problem = description.unwrap().problem.unwrap();
     assert_eq!(problem, "no network for pods: range A overlaps B");
 }

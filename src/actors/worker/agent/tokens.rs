@@ -29,8 +29,8 @@ use crate::env::signer::Signer;
 use crate::resource::ObjectKey;
 use crate::resource::account_token::PodTokens;
 use crate::resource::cache::pods::is_terminated;
-use crate::resource::cache::reads::Read;
-use crate::resource::node_reads::{NodeObjects, NodeReads};
+use crate::resource::cache::reads::ReadTarget;
+use crate::resource::node_reads::{ClusterScopedObjects, PodClusterRefs};
 use crate::resource::pod_certificate::carrier;
 use crate::store::View;
 
@@ -41,19 +41,20 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before requesting tokens again, if the leader signed them with a cluster secret that is being replaced.
 const RETRY_DELAY_SECONDS: i64 = 60;
 
-/// How much work may be done for all pods between two checks. The other pods wait for the next check. The unit is one
-/// signed token, which takes about 0.3 ms.
+/// The maximum amount of work for all pods between two checks. When the limit is reached, the remaining pods wait for
+/// the next check. The unit of work is the signing of one token, which takes about 0.3 ms.
 const WORK_PER_CHECK_MAX: usize = 256;
-/// The work of searching the ClusterTrustBundles for one volume source, in signed tokens.
+/// The work of searching the ClusterTrustBundles for one volume source, in the units of [`WORK_PER_CHECK_MAX`].
 const WORK_PER_SOURCE: usize = 4;
 /// Copying this many bytes of certificates takes as long as signing one token.
-const BYTES_PER_TOKEN: usize = 16 << 10;
+const BYTES_PER_WORK_UNIT: usize = 16 << 10;
 
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most bytes of ClusterTrustBundles that the lookups for all pods of a node read and copy. Each pod has its own
-/// copy, and all lookups are repeated when a bundle changes. Beyond this limit, a pod waits for its bundles.
+/// The maximum total size of the ClusterTrustBundles that are read and copied for the pods of one node, in bytes. Each
+/// pod has its own copy, and all lookups are repeated when a bundle changes. Beyond this limit, a pod waits for its
+/// bundles.
 const BUNDLE_BYTES_MAX: usize = 64 << 20;
 
 /// Signs tokens on this node, or requests them from the leader.
@@ -62,8 +63,8 @@ pub struct TokenIssuer {
     pub signer: Signer,
     /// This node's replica of the state, which contains the service accounts.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
-    /// The partial state that this node has if it has no replica.
-    pub followed: watch::Receiver<Option<View>>,
+    /// The part of the state that this node receives if it has no replica.
+    pub partial_view: watch::Receiver<Option<View>>,
     /// Generates token ids.
     pub entropy: Entropy,
     /// Asks the leader, if this node has no replica.
@@ -83,17 +84,20 @@ pub(super) struct TokensAnswered {
 /// The tokens, certificates and cluster-scoped objects of one pod.
 pub(super) struct PodData {
     /// The key under which the agent stores `merged_data`.
-    pub(super) data_key: Read,
-    tokens: Option<PodTokens>,
+    pub(super) data_key: ReadTarget,
+    /// The tokens that the pod's spec asks for.
+    wanted_tokens: Option<PodTokens>,
     signed_tokens: BTreeMap<String, ByteString>,
     /// When new tokens must be made, in seconds since 1970.
-    due: i64,
-    /// The fingerprint of the cluster secret that signed the tokens. Tokens become invalid together with their secret,
-    /// so they are renewed as soon as the secret changes.
-    secret: Option<String>,
+    renew_at: i64,
+    /// The fingerprint of the cluster secret that signed the tokens. A token becomes invalid when that secret is
+    /// removed, so the tokens are renewed as soon as the secret changes.
+    fingerprint: Option<String>,
     /// A request for the tokens is in flight to the leader.
     is_requested: bool,
-    reads: Option<NodeReads>,
+    /// Which cluster-scoped objects the pod reads.
+    reads: Option<PodClusterRefs>,
+    /// The data that the last lookup of `reads` has found.
     cluster_objects: Option<BTreeMap<String, ByteString>>,
     /// Whether `cluster_objects` must be looked up again.
     is_outdated: bool,
@@ -110,7 +114,7 @@ pub(super) struct PodData {
 pub(super) struct Tokens {
     pub(super) issuer: Option<TokenIssuer>,
     pub(super) pods: BTreeMap<Uid, PodData>,
-    objects: NodeObjects,
+    objects: ClusterScopedObjects,
     /// The work since the last check began (see [`WORK_PER_CHECK_MAX`]).
     work: usize,
     /// The term of the leader that assigned these pods.
@@ -142,7 +146,7 @@ impl Tokens {
         };
         for wanted in &desired.upsert {
             let (pod, meta) = (wanted.pod(), &wanted.pod().metadata);
-            let (tokens, reads) = (PodTokens::of(pod), NodeReads::of(pod));
+            let (tokens, reads) = (PodTokens::of(pod), PodClusterRefs::of(pod));
             let Some(uid) = meta
                 .uid
                 .as_ref()
@@ -152,21 +156,24 @@ impl Tokens {
             };
             let existing = self.pods.remove(uid).or_else(|| previous_pods.remove(uid));
             if is_terminated(pod) {
-                // The pod starts no more containers. A node may have thousands of such pods.
+                // A terminated pod needs no tokens. Drop its data, because a node may have thousands of such pods.
                 desired
                     .maps
                     .extend(existing.map(|ended| (ended.data_key, None)));
                 continue;
             }
-            let existing =
-                existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
-            let name = |name: &Option<String>| name.clone().unwrap_or_default();
+            let existing = existing
+                .filter(|existing| existing.wanted_tokens == tokens && existing.reads == reads);
+            let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
             let mut pod = existing.unwrap_or_else(|| PodData {
-                data_key: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
-                tokens,
+                data_key: ReadTarget::Tokens(ObjectKey::new(
+                    or_empty(&meta.namespace),
+                    or_empty(&meta.name),
+                )),
+                wanted_tokens: tokens,
                 signed_tokens: BTreeMap::new(),
-                due: 0,
-                secret: None,
+                renew_at: 0,
+                fingerprint: None,
                 is_requested: false,
                 reads,
                 cluster_objects: None,
@@ -206,7 +213,7 @@ impl Tokens {
             .borrow()
             .as_ref()
             .map(|replica| replica.view.clone());
-        let view = replica.or_else(|| issuer.followed.borrow().clone());
+        let view = replica.or_else(|| issuer.partial_view.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
                 pod.is_outdated = true;
@@ -246,7 +253,7 @@ impl PodData {
     fn refresh(
         &mut self,
         issuer: Option<&mut TokenIssuer>,
-        objects: &NodeObjects,
+        objects: &ClusterScopedObjects,
         all_bundle_bytes: &mut usize,
         now: Timestamp,
         work: &mut usize,
@@ -255,39 +262,41 @@ impl PodData {
             return false;
         }
         let mut has_changed = false;
-        let others_bytes = all_bundle_bytes.saturating_sub(self.bundle_bytes);
+        let other_pods_bytes = all_bundle_bytes.saturating_sub(self.bundle_bytes);
         if let Some(reads) = self.reads.as_ref().filter(|_| self.is_outdated)
-            && (others_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
+            && (other_pods_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
         {
             let (found, bytes) = objects.find(reads);
-            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_TOKEN;
+            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_WORK_UNIT;
             (self.cluster_objects, self.bundle_bytes) = (Some(found), bytes);
-            *all_bundle_bytes = others_bytes + bytes;
+            *all_bundle_bytes = other_pods_bytes + bytes;
             (self.is_outdated, has_changed) = (false, true);
         }
-        let secret = issuer
+        let fingerprint = issuer
             .as_ref()
             .and_then(|issuer| issuer.signer.fingerprint());
-        if self.is_due(now, secret.as_ref()) {
-            // This node's copy of the state may not have the account yet. The next check retries.
-            let Some((signed_tokens, due)) = self.sign(issuer, now) else {
+        if self.is_due(now, fingerprint.as_ref()) {
+            // This node's copy of the state may not have the service account yet. The next check retries.
+            let Some((signed_tokens, renew_at)) = self.sign(issuer, now) else {
                 return false;
             };
             *work += signed_tokens.len();
-            (self.signed_tokens, self.due, self.secret) = (signed_tokens, due, secret);
+            (self.signed_tokens, self.renew_at, self.fingerprint) =
+                (signed_tokens, renew_at, fingerprint);
             has_changed = true;
         }
         has_changed && self.merge_data()
     }
 
-    fn is_due(&self, now: Timestamp, secret: Option<&String>) -> bool {
-        now.as_second() >= self.due || self.secret.as_ref() != secret
+    fn is_due(&self, now: Timestamp, fingerprint: Option<&String>) -> bool {
+        now.as_second() >= self.renew_at || self.fingerprint.as_ref() != fingerprint
     }
 
     /// Merges all of the pod's data into one map. Returns false if the map has not changed.
     pub(super) fn merge_data(&mut self) -> bool {
         if self.reads.is_some() && self.cluster_objects.is_none() {
-            // The pod waits for its bundles. Without them, an optional source would become an empty file.
+            // The ClusterTrustBundles have not been looked up yet. Without them, an optional source would become an
+            // empty file.
             return false;
         }
         let cluster_objects = self.cluster_objects.iter().flatten();
@@ -317,11 +326,11 @@ impl PodData {
         now: Timestamp,
     ) -> Option<(BTreeMap<String, ByteString>, i64)> {
         let no_tokens = || Some((BTreeMap::new(), i64::MAX));
-        let (Some(tokens), Some(issuer)) = (&self.tokens, issuer) else {
+        let (Some(tokens), Some(issuer)) = (&self.wanted_tokens, issuer) else {
             return no_tokens();
         };
         if issuer.signer.is_worker() {
-            // Without a replica, this node requests the tokens from the leader.
+            // A worker cannot sign. It requests the tokens from the leader (see `ask_for_tokens`).
             return None;
         }
         if issuer.signer.keys().is_none() {
@@ -335,8 +344,8 @@ impl PodData {
                 .map(|cluster_view| &cluster_view.view)?;
             tokens.claims(view, now, &mut issuer.entropy)?
         };
-        let due = now.as_second() + tokens.renewal_seconds();
-        Some((into_file_contents(issuer.signer.sign(claims)?), due))
+        let renew_at = now.as_second() + tokens.renewal_seconds();
+        Some((into_file_contents(issuer.signer.sign(claims)?), renew_at))
     }
 }
 
@@ -390,12 +399,15 @@ impl NodeAgent {
         if issuer.cluster_view.borrow().is_some() {
             return;
         }
-        let secret = issuer.signer.fingerprint();
+        let fingerprint = issuer.signer.fingerprint();
         for (uid, pod) in &mut self.tokens.pods {
-            let Read::Tokens(key) = &pod.data_key else {
+            let ReadTarget::Tokens(key) = &pod.data_key else {
                 continue;
             };
-            if pod.tokens.is_none() || pod.is_requested || !pod.is_due(now, secret.as_ref()) {
+            if pod.wanted_tokens.is_none()
+                || pod.is_requested
+                || !pod.is_due(now, fingerprint.as_ref())
+            {
                 continue;
             }
             pod.is_requested = true;
@@ -428,25 +440,26 @@ impl Handler<TokensAnswered> for NodeAgent {
     fn handle(&mut self, TokensAnswered { uid, tokens }: TokensAnswered, ctx: &mut Self::Context) {
         let now = self.clock.wall();
         let issuer = self.tokens.issuer.as_ref();
-        let secret = issuer.and_then(|issuer| issuer.signer.fingerprint());
+        let fingerprint = issuer.and_then(|issuer| issuer.signer.fingerprint());
         let Some(pod) = self.tokens.pods.get_mut(&uid) else {
             return;
         };
         pod.is_requested = false;
-        if let (Some(signed_tokens), Some(wanted)) = (tokens, &pod.tokens) {
+        if let (Some(signed_tokens), Some(wanted)) = (tokens, &pod.wanted_tokens) {
             // During a rotation of the cluster secret, this node may know the new secret before the leader does.
-            let signer = signed_tokens
+            let signed_with = signed_tokens
                 .values()
                 .next()
                 .and_then(|token| signer_fingerprint(token));
-            let is_current_secret = secret.is_none() || signer.is_none() || signer == secret;
+            let is_current_secret =
+                fingerprint.is_none() || signed_with.is_none() || signed_with == fingerprint;
             let seconds = if is_current_secret {
                 wanted.renewal_seconds()
             } else {
                 RETRY_DELAY_SECONDS
             };
-            pod.due = now.as_second() + seconds;
-            pod.secret = secret;
+            pod.renew_at = now.as_second() + seconds;
+            pod.fingerprint = fingerprint;
             pod.signed_tokens = into_file_contents(signed_tokens);
             pod.merge_data();
             let desired = Desired {
@@ -470,11 +483,11 @@ mod tests {
     #[test]
     fn tokens_are_due_when_the_secret_is_replaced() {
         let pod = PodData {
-            data_key: Read::Tokens(ObjectKey::new("a".to_owned(), "b".to_owned())),
-            tokens: None,
+            data_key: ReadTarget::Tokens(ObjectKey::new("a".to_owned(), "b".to_owned())),
+            wanted_tokens: None,
             signed_tokens: BTreeMap::new(),
-            due: i64::MAX,
-            secret: Some("old".to_owned()),
+            renew_at: i64::MAX,
+            fingerprint: Some("old".to_owned()),
             is_requested: false,
             reads: None,
             cluster_objects: None,
@@ -483,7 +496,8 @@ mod tests {
             certificates: BTreeMap::new(),
             merged_data: None,
         };
-        let is_due = |secret: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&secret.to_owned()));
+        let is_due =
+            |fingerprint: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&fingerprint.to_owned()));
         assert!(!is_due("old") && is_due("new"));
     }
 

@@ -1,5 +1,5 @@
-//! [`FairQueue`] queues the operations that wait for the container engine. Pods are served round-robin, so a pod that blocks
-//! the engine delays the others by at most one operation, however many containers it has.
+//! [`FairQueue`] queues the operations that wait for the container engine. Pods are served round-robin. A pod that
+//! keeps the engine busy therefore delays the other pods by at most one operation, even if it has many containers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,9 @@ use crate::agent::{Operation, Uid};
 /// The queue. Invariants: `order` contains each key of `queued` exactly once, and no queue in `queued` is empty.
 #[derive(Default)]
 pub(super) struct FairQueue {
+    /// The pods in the order of their next turns.
     order: VecDeque<Uid>,
+    /// The waiting operations of each pod, with their tickets.
     queued: BTreeMap<Uid, VecDeque<(u64, Operation)>>,
     /// For each pod, the number of its operations that are overdue (have taken too long) and are still running.
     overdue: BTreeMap<Uid, usize>,
@@ -28,8 +30,8 @@ impl FairQueue {
     /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
     pub(super) fn pop(&mut self) -> Option<QueuedOperation> {
         let mut pods = self.order.iter();
-        let next = pods.position(|uid| !self.overdue.contains_key(uid))?;
-        let uid = self.order.remove(next)?;
+        let index = pods.position(|uid| !self.overdue.contains_key(uid))?;
+        let uid = self.order.remove(index)?;
         let pod_queue = self.queued.get_mut(&uid)?;
         let (ticket, operation) = pod_queue.pop_front()?;
         if pod_queue.is_empty() {
@@ -45,7 +47,7 @@ impl FairQueue {
         *self.overdue.entry(uid.clone()).or_default() += 1;
     }
 
-    /// An operation that was overdue has ended.
+    /// Records that an overdue operation of this pod has ended.
     pub(super) fn on_overdue_ended(&mut self, uid: &Uid) {
         if let Some(count) = self.overdue.get_mut(uid) {
             *count -= 1;
@@ -68,16 +70,24 @@ mod tests {
             let operation = Operation::RemovePod { uid: uid.clone() };
             queue.push((ticket as u64, uid, operation));
         }
-        let next = |queue: &mut FairQueue| queue.pop().map(|(ticket, ..)| ticket);
-        assert_eq!([0, 3, 5].map(Some), [(); 3].map(|()| next(&mut queue)));
-        let a = "a".to_owned();
-        queue.on_overdue(&a);
-        queue.on_overdue(&a);
-        assert_eq!([Some(4), None], [(); 2].map(|()| next(&mut queue)));
-        queue.on_overdue_ended(&a);
-        assert_eq!(next(&mut queue), None, "pod a should still be skipped");
-        queue.on_overdue_ended(&a);
+        let next_ticket = |queue: &mut FairQueue| queue.pop().map(|(ticket, ..)| ticket);
+        // The first tickets of the pods a, b and c are 0, 3 and 5.
+        assert_eq!(
+            [0, 3, 5].map(Some),
+            [(); 3].map(|()| next_ticket(&mut queue))
+        );
+        let pod_a = "a".to_owned();
+        queue.on_overdue(&pod_a);
+        queue.on_overdue(&pod_a);
+        assert_eq!([Some(4), None], [(); 2].map(|()| next_ticket(&mut queue)));
+        queue.on_overdue_ended(&pod_a);
+        assert_eq!(
+            next_ticket(&mut queue),
+            None,
+            "pod a should still be skipped"
+        );
+        queue.on_overdue_ended(&pod_a);
         let rest = [Some(1), Some(2), None];
-        assert_eq!(rest, [(); 3].map(|()| next(&mut queue)));
+        assert_eq!(rest, [(); 3].map(|()| next_ticket(&mut queue)));
     }
 }

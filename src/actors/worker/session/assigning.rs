@@ -11,12 +11,12 @@ use crate::actors::protocol::wire::ToLeader;
 
 /// The maximum number of notes (pod Events) in one message. The limit is only reached if many pods fail at once.
 const NOTES_MAX: usize = 256;
-/// The maximum number of leader messages that are queued while the agent decodes an assignment. The largest assignment
-/// needs half as many messages.
-const WAITING_MAX: usize = 4_096;
+/// The maximum number of leader messages that are queued while the agent decodes an assignment. The limit is twice the
+/// number of messages in the largest assignment.
+const QUEUED_MESSAGES_MAX: usize = 4_096;
 
-/// Asks whether all pods that the leader assigned are gone from this node. The answer is false before the first
-/// assignment.
+/// Asks whether this node is drained: all pods that the leader assigned are gone. The answer is false until the leader
+/// has sent its first assignment.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct IsDrained;
@@ -30,11 +30,11 @@ impl LeaderSession {
         assign: AssignPods,
         ctx: &mut Context<Self>,
     ) {
-        self.assigning = true;
-        let accepted = self.agent.send(assign.clone()).into_actor(self);
-        let accepted = accepted.map(move |accepted, this, ctx| {
-            this.assigning = false;
-            match accepted.unwrap_or(Err(AssignRefused::Stopped)) {
+        self.is_decoding = true;
+        let request = self.agent.send(assign.clone()).into_actor(self);
+        let task = request.map(move |result, this, ctx| {
+            this.is_decoding = false;
+            match result.unwrap_or(Err(AssignRefused::Stopped)) {
                 Ok(()) => this.on_assigned(session_id, &assign),
                 Err(refused) if this.is_current(session_id) => this.close_session(&refused),
                 // A newer session is open, and the leader sends all pods again in that session.
@@ -42,29 +42,29 @@ impl LeaderSession {
             }
             this.process_queued(ctx);
         });
-        ctx.spawn(accepted);
+        ctx.spawn(task);
     }
 
     /// Queues a message until the agent has decoded the current assignment.
     pub(super) fn queue_message(&mut self, message: ReceivedFromLeader) {
-        self.waiting.push_back(message);
-        if self.waiting.len() > WAITING_MAX {
-            self.waiting.clear();
+        self.queued_messages.push_back(message);
+        if self.queued_messages.len() > QUEUED_MESSAGES_MAX {
+            self.queued_messages.clear();
             self.close_session(&"the leader sends more than the agent can read");
         }
     }
 
     /// Handles the queued reports and messages. Stops when a message starts another assignment.
     fn process_queued(&mut self, ctx: &mut Context<Self>) {
-        let reports: Vec<_> = std::mem::take(&mut self.waiting_reports)
+        let reports: Vec<_> = std::mem::take(&mut self.queued_reports)
             .into_values()
             .collect();
         self.on_reports(reports);
-        while !self.assigning
+        while !self.is_decoding
             && let Some(ReceivedFromLeader {
                 session_id,
                 message,
-            }) = self.waiting.pop_front()
+            }) = self.queued_messages.pop_front()
         {
             self.handle_message(session_id, message, ctx);
         }
@@ -73,7 +73,7 @@ impl LeaderSession {
     /// Sends Events about pods to the leader. If there is no leader, the Events are dropped.
     fn on_notes(&mut self, mut notes: Vec<PodNote>) {
         let current = self.current.as_ref();
-        if current.is_some_and(|current| current.assigned) {
+        if current.is_some_and(|current| current.has_full_set) {
             notes.truncate(NOTES_MAX);
             self.send(ToLeader::Notes(notes));
         }
@@ -81,14 +81,14 @@ impl LeaderSession {
 
     /// Records the agent's reports, and sends them to the leader.
     pub(super) fn on_reports(&mut self, reports: Vec<PodReport>) {
-        let wanted = reports
+        let wanted_reports = reports
             .iter()
             .filter(|report| self.wanted_pods.contains_key(&report.uid));
-        for report in wanted {
+        for report in wanted_reports {
             self.reports.insert(report.uid.clone(), report.clone());
         }
         let current = self.current.as_ref();
-        if current.is_some_and(|current| current.assigned) {
+        if current.is_some_and(|current| current.has_full_set) {
             self.send_reports(reports);
         }
     }
@@ -108,8 +108,8 @@ impl Handler<IsDrained> for LeaderSession {
     fn handle(&mut self, _: IsDrained, _: &mut Self::Context) -> bool {
         let current = self.current.as_ref();
         let is_gone = |uid| self.reports.get(uid).is_some_and(|report| report.gone);
-        !self.assigning
-            && current.is_some_and(|current| current.assigned)
+        !self.is_decoding
+            && current.is_some_and(|current| current.has_full_set)
             && self.wanted_pods.keys().all(is_gone)
     }
 }

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::*;
-use crate::actors::membership::joiner::Introduction;
+use crate::actors::membership::joiner::JoinerConfig;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::testing::host::contact;
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::actors::testing::peer::silent_peer;
 use crate::actors::testing::runtime::IdleRuntime;
 use crate::actors::worker::agent::LeaseStore;
@@ -16,44 +16,44 @@ use crate::agent::NodeInfo;
 use crate::env::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::Workers;
+use crate::env::workers::WorkerThreads;
 use crate::resource::ObjectKey;
-use crate::resource::cache::reads::Read;
+use crate::resource::cache::reads::ReadTarget;
 
 const OWN_ID: PeerId = PeerId(1);
 
-/// The node's side of a session. Its container engine answers after a delay.
+/// Starts the node's side of a session. The node's container engine answers after `delay`.
 fn session(delay: &Rc<Cell<Duration>>) -> Addr<LeaderSession> {
     session_and_agent(delay).0
 }
 
 fn session_and_agent(delay: &Rc<Cell<Duration>>) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
-    session_with(delay, Rc::new(NoCheckpoint))
+    session_with_checkpoint(delay, Rc::new(NoCheckpoint))
 }
 
-fn session_with(
+fn session_with_checkpoint(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
-    session_with_workers(delay, checkpoint, &Workers::none())
+    session_with_workers(delay, checkpoint, &WorkerThreads::none())
 }
 
 fn session_with_workers(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
-    workers: &Workers,
+    workers: &WorkerThreads,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
     let entropy = Entropy::from_seed(1);
-    let introduction = Introduction {
+    let joiner_config = JoinerConfig {
         id: OWN_ID,
         contact: contact(1),
         seeds: Vec::new(),
         init: false,
         voters_wanted: 1,
     };
-    let rpc_client = RpcClient::new(Wires::default().network()).start();
+    let rpc_client = RpcClient::new(TestNet::default().network()).start();
     let peer = silent_peer().recipient();
-    let joiner = Joiner::new(introduction, rpc_client, peer, entropy.clone()).start();
+    let joiner = Joiner::new(joiner_config, rpc_client, peer, entropy.clone()).start();
     let info = NodeInfo {
         name: "n1".into(),
         addresses: Vec::new(),
@@ -64,18 +64,19 @@ fn session_with_workers(
         services: crate::agent::ServiceLinks::default(),
     };
     let runtime = Rc::new(IdleRuntime::new(delay.clone()));
-    let mut started = None;
+    let mut started_agent = None;
     let session = LeaderSession::create(|ctx| {
         let (reports, clock) = (ctx.address().recipient(), Rc::new(SystemClock::new()));
         let agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let lease_store = LeaseStore::new(checkpoint, "boot".to_owned());
         let agent = agent.with_leases(lease_store).with_workers(workers).start();
-        started = Some(agent.clone());
+        started_agent = Some(agent.clone());
         LeaderSession::new(OWN_ID, clock, agent, joiner)
     });
-    (session, started.unwrap())
+    (session, started_agent.unwrap())
 }
 
+/// Opens a session as a leader of epoch 0. Returns the session's id, and a receiver for the node's messages.
 async fn open(
     session: &Addr<LeaderSession>,
     cluster: u64,
@@ -95,22 +96,23 @@ async fn open_with_cluster(
     term: Term,
     to: PeerId,
 ) -> (SessionId, mpsc::Receiver<ToLeader>) {
-    let (answers, from_node) = mpsc::channel(OUTBOX_CAPACITY);
+    let (outbox, from_node) = mpsc::channel(OUTBOX_CAPACITY);
     let opened = SessionOpened {
         pod_range: None,
         leader: String::new(),
         cluster,
         term,
         to,
-        answers,
+        outbox,
     };
     (session.send(opened).await.unwrap(), from_node)
 }
 
 #[actix::test]
-async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
+async fn only_the_newest_leader_of_the_nodes_cluster_is_accepted() {
     tokio::time::pause();
     let session = session(&Rc::default());
+    // Each case has a name, the cluster's id, the term, the addressed process, and whether the node accepts it.
     let cases = [
         ("the first leader", 1, 5, OWN_ID, true),
         ("an older leader", 1, 4, OWN_ID, false),
@@ -139,7 +141,7 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
 
 /// A leader of a later epoch wins over a leader of an earlier epoch, even if the earlier leader has a higher term.
 #[actix::test]
-async fn a_later_epoch_is_obeyed_and_an_earlier_one_refused() {
+async fn a_later_epoch_is_accepted_and_an_earlier_epoch_is_refused() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let cases = [(0, 9, true), (1, 2, true), (0, 99, false), (1, 1, false)];
@@ -172,7 +174,10 @@ fn assignment(uid: &str) -> WireAssignment {
 }
 
 /// Opens a session as a leader of `epoch`. Returns the session's id, and the held pods that the node reports.
-async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (SessionId, Vec<HeldPod>) {
+async fn open_and_read_held(
+    session: &Addr<LeaderSession>,
+    epoch: u64,
+) -> (SessionId, Vec<HeldPod>) {
     let cluster = ClusterId { id: 1, epoch };
     let (session_id, mut from_node) = open_with_cluster(session, cluster, 1, OWN_ID).await;
     let mut held = Vec::new();
@@ -203,7 +208,7 @@ async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
     tokio::time::pause();
     for (epoch, expect_gone) in [(0, true), (1, false)] {
         let session = session(&Rc::default());
-        let (session_id, _) = open_and_collect(&session, 0).await;
+        let (session_id, _) = open_and_read_held(&session, 0).await;
         session
             .send(assign(session_id, &["a", "gone"]))
             .await
@@ -234,7 +239,7 @@ async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
 async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
     tokio::time::pause();
     let session = session(&Rc::default());
-    let (session_id, held) = open_and_collect(&session, 0).await;
+    let (session_id, held) = open_and_read_held(&session, 0).await;
     assert!(held.is_empty());
     session
         .send(assign(session_id, &["a", "b", "gone"]))
@@ -242,10 +247,10 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
         .unwrap();
     let reports = vec![report("a", false), report("gone", true)];
     session.send(PodReports(reports)).await.unwrap();
-    let (_, held) = open_and_collect(&session, 0).await;
+    let (_, held) = open_and_read_held(&session, 0).await;
     assert!(held.is_empty(), "expected no held pods in the same epoch");
     for _ in 0..2 {
-        let (_, held) = open_and_collect(&session, 1).await;
+        let (_, held) = open_and_read_held(&session, 1).await;
         let expected = HeldPod {
             uid: "a".into(),
             pod: "pod a".into(),
@@ -258,13 +263,14 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
             "only reported, existing pods should be held"
         );
     }
-    let (session_id, _) = open_and_collect(&session, 1).await;
+    let (session_id, _) = open_and_read_held(&session, 1).await;
     session.send(assign(session_id, &["a"])).await.unwrap();
-    let (_, held) = open_and_collect(&session, 1).await;
+    let (_, held) = open_and_read_held(&session, 1).await;
     assert!(held.is_empty());
 }
 
-/// The leader believes that the node has accepted the pods. Ending the session makes the leader send all pods again.
+/// If the agent refuses an assignment, the leader still assumes that the node has the pods. So the node ends the
+/// session, which makes the leader send all pods again.
 #[actix::test]
 async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
     tokio::time::pause();
@@ -306,7 +312,7 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         from_node.recv().await.is_none(),
         "the connection should end"
     );
-    let (_, held) = open_and_collect(&session, 1).await;
+    let (_, held) = open_and_read_held(&session, 1).await;
     assert!(held.is_empty(), "refused pods should not be held");
 }
 
@@ -359,12 +365,12 @@ async fn a_late_description_does_not_overtake_a_later_one() {
     session.send(poll()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     session.send(poll()).await.unwrap();
-    let mut problems = Vec::new();
+    let mut has_problem = Vec::new();
     tokio::time::sleep(Duration::from_secs(10)).await;
     while let Ok(ToLeader::Alive(description)) = from_node.try_recv() {
-        problems.push(description.problem.is_some());
+        has_problem.push(description.problem.is_some());
     }
-    assert_eq!(problems, [true, false]);
+    assert_eq!(has_problem, [true, false]);
 }
 
 #[actix::test]
@@ -372,12 +378,17 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let deadline = Instant::now() + Duration::from_secs(30);
-    session.send(Announced(Some(deadline))).await.unwrap();
+    session
+        .send(TerminationNotice(Some(deadline)))
+        .await
+        .unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     for term in 1..=2 {
         let (_, mut from_node) = open(&session, 1, term, OWN_ID).await;
         match from_node.recv().await {
-            Some(ToLeader::Evicting(Some(left))) => assert!(left.abs_diff(20_000) < 100, "{left}"),
+            Some(ToLeader::Evicting(Some(millis))) => {
+                assert!(millis.abs_diff(20_000) < 100, "{millis}")
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -387,7 +398,7 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
         Some(ToLeader::Evicting(Some(_)))
     ));
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
-    session.send(Announced(None)).await.unwrap();
+    session.send(TerminationNotice(None)).await.unwrap();
     assert!(matches!(
         from_node.recv().await,
         Some(ToLeader::Evicting(None))
@@ -400,12 +411,12 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
 }
 
 /// The node's reply may be delayed for longer than a lease lasts. The node must still stop its pods before the leader
-/// gives them away, so the node counts the lease from the moment at which it sent the reply.
+/// starts them on another node, so the node counts the lease from the moment at which it sent the reply.
 #[actix::test]
 async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     tokio::time::pause();
     let checkpoint = Rc::new(MemoryCheckpoint::default());
-    let (session, _) = session_with(&Rc::default(), checkpoint.clone());
+    let (session, _) = session_with_checkpoint(&Rc::default(), checkpoint.clone());
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     let deliver = async |message| {
         let received = ReceivedFromLeader {
@@ -414,7 +425,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
         };
         session.send(received).await.unwrap();
     };
-    let number = |reply| match reply {
+    let description_number = |reply| match reply {
         Some(ToLeader::Opened(node) | ToLeader::Alive(node)) => node.number,
         other => panic!("{other:?}"),
     };
@@ -423,24 +434,24 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     let meta =
         format!(r#"{{"name":"db-0","namespace":"default","uid":"u","ownerReferences":[{owner}]}}"#);
     let pod = format!(r#"{{"metadata":{meta},"spec":{{"containers":[{{"name":"c"}}]}}}}"#);
-    let assigned = WireAssignment {
+    let unique_pod = WireAssignment {
         pod: pod.into(),
         ..assignment("u")
     };
     deliver(ToNode::Assign {
         full: true,
-        upsert: vec![assigned],
+        upsert: vec![unique_pod],
         remove: Vec::new(),
     })
     .await;
-    let first = number(from_node.recv().await);
+    let first = description_number(from_node.recv().await);
     tokio::time::sleep(LEASE + Duration::from_secs(1)).await;
     let start = true;
-    let acknowledged = ToNode::Lease {
+    let late_lease = ToNode::Lease {
         number: first,
         start,
     };
-    deliver(acknowledged).await;
+    deliver(late_lease).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(checkpoint.get(), None, "an expired lease was saved");
     deliver(ToNode::Poll).await;
@@ -449,11 +460,11 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
             break node.number;
         }
     };
-    let never_sent = ToNode::Lease {
+    let unknown_lease = ToNode::Lease {
         number: second + 1,
         start,
     };
-    deliver(never_sent).await;
+    deliver(unknown_lease).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(checkpoint.get(), None, "an unknown lease was saved");
     deliver(ToNode::Poll).await;
@@ -475,7 +486,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
 /// test does not use paused time, because another thread decodes the assignment.
 #[actix::test]
 async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decoded() {
-    let workers = Workers::with_threads();
+    let workers = WorkerThreads::with_threads();
     let (session, _) = session_with_workers(&Rc::default(), Rc::new(NoCheckpoint), &workers);
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
@@ -498,7 +509,7 @@ async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decod
     let data: Vec<String> = (0..100_000).map(|n| format!(r#""{n}":"""#)).collect();
     let object = format!(r#"{{"data":{{{}}}}}"#, data.join(","));
     deliver(ToNode::Maps(vec![WireMap {
-        read: Read::ConfigMap(ObjectKey::new("default", "large")),
+        read: ReadTarget::ConfigMap(ObjectKey::new("default", "large")),
         object: Some(object.into()),
     }]))
     .await;
@@ -510,14 +521,17 @@ async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decod
     deliver(assign(true, "a")).await;
     // If this partial assignment overtook the full assignment, the agent would refuse it, and the session would close.
     deliver(assign(false, "b")).await;
-    let mut active = Vec::new();
-    while active.last() != Some(&2) {
+    let mut active_counts = Vec::new();
+    while active_counts.last() != Some(&2) {
         deliver(ToNode::Poll).await;
         match from_node.recv().await {
-            Some(ToLeader::Alive(node)) => active.push(node.active_pods),
+            Some(ToLeader::Alive(node)) => active_counts.push(node.active_pods),
             Some(ToLeader::Reports(_)) => {}
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(active[0], 0, "a poll should be answered during decoding");
+    assert_eq!(
+        active_counts[0], 0,
+        "a poll should be answered during decoding"
+    );
 }

@@ -26,10 +26,10 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
         tracker.states[ProbeKind::Readiness as usize].due
     };
     let ids = (0..100).map(|n| format!("c{n}"));
-    let mut probe_times: Vec<_> = ids.map(|id| next_probe_time(&id, true)).collect();
-    probe_times.sort();
-    probe_times.dedup();
-    assert!(probe_times.len() > 50, "{probe_times:?}");
+    let mut due_times: Vec<_> = ids.map(|id| next_probe_time(&id, true)).collect();
+    due_times.sort();
+    due_times.dedup();
+    assert!(due_times.len() > 50, "{due_times:?}");
     assert_eq!(
         next_probe_time("c1", false),
         next_probe_time("c2", false),

@@ -14,11 +14,14 @@ use crate::http::{Login, LoginRules};
 
 /// The options for OpenID Connect.
 #[derive(Args, Clone, Debug)]
-#[expect(clippy::struct_field_names, reason = "they are the flags' names")]
+#[expect(
+    clippy::struct_field_names,
+    reason = "the fields are named after the flags"
+)]
 pub struct LoginArgs {
     /// URL of the OpenID Connect provider for user login, such as Keycloak, Dex, Entra ID or Google. All nodes need the
     /// same values
-    #[arg(long, env = "KAGERO_OIDC_ISSUER_URL", value_name = "URL", value_parser = issuer_url, requires = "oidc_client_id")]
+    #[arg(long, env = "KAGERO_OIDC_ISSUER_URL", value_name = "URL", value_parser = parse_issuer_url, requires = "oidc_client_id")]
     pub oidc_issuer_url: Option<String>,
     /// Client ID that tokens must be issued for
     #[arg(
@@ -51,7 +54,7 @@ pub struct LoginArgs {
     #[arg(long, env = "KAGERO_OIDC_GROUPS_PREFIX", value_name = "TEXT")]
     pub oidc_groups_prefix: Option<String>,
     /// Claims that a token must contain, e.g. hd=example.com
-    #[arg(long, env = "KAGERO_OIDC_REQUIRED_CLAIM", value_name = "CLAIM=VALUE,…", value_delimiter = ',', value_parser = claim)]
+    #[arg(long, env = "KAGERO_OIDC_REQUIRED_CLAIM", value_name = "CLAIM=VALUE,…", value_delimiter = ',', value_parser = parse_required_claim)]
     pub oidc_required_claim: Vec<(String, String)>,
     /// File with the CA certificates that verify the provider's server [default: those that this machine trusts]
     #[arg(long, env = "KAGERO_OIDC_CA_FILE", value_name = "FILE")]
@@ -61,7 +64,7 @@ pub struct LoginArgs {
 impl LoginArgs {
     /// Builds the login configuration; `None` if no OpenID Connect provider is set.
     pub(in crate::cli::run) fn login(&self) -> anyhow::Result<Option<Rc<Login>>> {
-        let (Some(url), Some(client)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
+        let (Some(url), Some(client_id)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
             return Ok(None);
         };
         let authorities = self.oidc_ca_file.as_ref().map(|path| {
@@ -75,16 +78,17 @@ impl LoginArgs {
                 .context("--oidc-ca-file")?,
             rules: LoginRules {
                 issuer: url.clone(),
-                client: client.clone(),
+                client: client_id.clone(),
                 user_claim: self.oidc_username_claim.clone(),
                 user_prefix: self.user_prefix(url),
                 groups_claim: self.oidc_groups_claim.clone(),
                 groups_prefix: self.oidc_groups_prefix.clone().unwrap_or_default(),
-                required: self.oidc_required_claim.clone(),
+                required_claims: self.oidc_required_claim.clone(),
             },
         })))
     }
 
+    /// The prefix for user names, with the same defaults as in kube-apiserver.
     fn user_prefix(&self, url: &str) -> String {
         match self.oidc_username_prefix.as_deref() {
             Some("-") => String::new(),
@@ -95,7 +99,7 @@ impl LoginArgs {
     }
 }
 
-fn issuer_url(text: &str) -> Result<String, String> {
+fn parse_issuer_url(text: &str) -> Result<String, String> {
     let url = url::Url::parse(text).map_err(|error| error.to_string())?;
     let is_valid = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
     is_valid.then(|| text.to_owned()).ok_or_else(|| {
@@ -103,7 +107,7 @@ fn issuer_url(text: &str) -> Result<String, String> {
     })
 }
 
-fn claim(text: &str) -> Result<(String, String), String> {
+fn parse_required_claim(text: &str) -> Result<(String, String), String> {
     let (claim, value) = text.split_once('=').ok_or("expected CLAIM=VALUE")?;
     Ok((claim.to_owned(), value.to_owned()))
 }
@@ -121,12 +125,12 @@ mod tests {
     }
 
     fn rules(arguments: &[&str]) -> anyhow::Result<Option<LoginRules>> {
-        let given = [
+        let required_arguments = [
             "kagero",
             "--oidc-issuer-url=https://a.example/b",
             "--oidc-client-id=c",
         ];
-        let login = Cli::try_parse_from(given.iter().chain(arguments))?
+        let login = Cli::try_parse_from(required_arguments.iter().chain(arguments))?
             .login
             .login()?;
         Ok(login.map(|login| login.rules.clone()))

@@ -91,7 +91,8 @@ fn kagero_round(node: &Node) -> Round {
         };
         node.start(&id, &container);
     });
-    let overhead_megabytes = memory_megabytes(&[&format!("keeper {}", node.settings.state.display())]);
+    let overhead_megabytes =
+        memory_megabytes(&[&format!("keeper {}", node.settings.state.display())]);
     let remove_time = time_for_all(|number| {
         let id = format!("c{number}");
         containers.remove(&id).unwrap();

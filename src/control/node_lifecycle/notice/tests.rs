@@ -35,6 +35,7 @@ fn world(replicas: i32) -> World {
     world
 }
 
+/// Gives the first node a termination notice whose deadline is in `seconds`.
 fn add_notice(world: &mut World, seconds: u64) {
     let notice = TerminationNotice {
         incarnation: "n1-first".into(),
@@ -69,7 +70,8 @@ fn taints_and_cordon(world: &World) -> (Vec<String>, bool) {
     )
 }
 
-fn deletion_grace(world: &World, pod: &str) -> Option<i64> {
+/// The grace period with which the pod was deleted; `None` if the pod is not being deleted.
+fn deletion_grace_period(world: &World, pod: &str) -> Option<i64> {
     let pod = world.get(&format!("pods/default/{pod}")).unwrap();
     pod["metadata"]["deletionGracePeriodSeconds"].as_i64()
 }
@@ -133,27 +135,30 @@ fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
     let all = world.names::<Pod>();
     let new: Vec<&String> = all.iter().filter(|name| !old.contains(name)).collect();
     assert_eq!(new.len(), 2, "each pod on n1 gets a replacement");
-    let deletion_graces = |world: &World| {
-        let graces = old.iter().filter_map(|pod| deletion_grace(world, pod));
+    let grace_periods = |world: &World| {
+        let graces = old
+            .iter()
+            .filter_map(|pod| deletion_grace_period(world, pod));
         graces.collect::<Vec<_>>()
     };
     assert_eq!(
-        deletion_graces(&world),
+        grace_periods(&world),
         [0; 0],
         "no pod should be deleted before a replacement is ready"
     );
-    world.pass(Duration::from_secs(3));
+    // After 3 s, the grace period is 25 s, because pods must end 2 s before the notice's deadline.
+    world.advance_clock(Duration::from_secs(3));
     world.run_pod(new[0], "n2");
     world.settle(&CONTROLLERS);
     assert_eq!(
-        deletion_graces(&world),
+        grace_periods(&world),
         [25],
         "one pod is deleted for each ready replacement"
     );
     world.run_pod(new[1], "n2");
     world.settle(&CONTROLLERS);
-    assert_eq!(deletion_graces(&world), [25, 25]);
-    world.end_pods();
+    assert_eq!(grace_periods(&world), [25, 25]);
+    world.remove_terminating_pods();
     world.settle(&CONTROLLERS);
     assert_eq!(world.names::<Pod>().len(), 2);
 }
@@ -173,13 +178,14 @@ fn pods_are_deleted_in_time_even_without_ready_replacements() {
         let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
         outcome.unwrap().requeue_after
     };
+    // Pods must end after 28 s. The ReplicaSet's pod runs for half of that time, and `alone` needs the last 10 s.
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(14)));
-    world.pass(Duration::from_secs(14));
+    world.advance_clock(Duration::from_secs(14));
     world.settle(&CONTROLLERS);
-    assert_eq!(deletion_grace(&world, &old[0]), Some(14));
-    assert_eq!(deletion_grace(&world, "alone"), None);
+    assert_eq!(deletion_grace_period(&world, &old[0]), Some(14));
+    assert_eq!(deletion_grace_period(&world, "alone"), None);
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(4)));
-    world.pass(Duration::from_secs(4));
+    world.advance_clock(Duration::from_secs(4));
     world.settle(&CONTROLLERS);
-    assert_eq!(deletion_grace(&world, "alone"), Some(10));
+    assert_eq!(deletion_grace_period(&world, "alone"), Some(10));
 }

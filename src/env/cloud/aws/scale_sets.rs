@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::{Aws, PAGES_MAX, parse_xml};
 use crate::env::cloud::scale_set::ScaleSet;
-use crate::env::cloud::{CloudError, Machine, POOL_TAG, Started};
+use crate::env::cloud::{CloudError, Machine, POOL_TAG, StartAnswer};
 
 /// The name and version of the Auto Scaling API.
 const SCALING_API: (&str, &str) = ("autoscaling", "2011-01-01");
@@ -120,28 +120,32 @@ impl Aws {
             ("Filters.member.1.Name", "tag-key"),
             ("Filters.member.1.Values.member.1", POOL_TAG),
         ];
-        let sets = self.describe_groups(&filter).await?.into_iter().filter_map(|group| {
-            let tag = group.tags.member.iter().find(|tag| tag.key == POOL_TAG)?;
-            let name = &group.auto_scaling_group_name;
-            let members = machines
-                .iter()
-                .filter(|machine| machine.set.as_ref() == Some(name));
-            let machine_type = members.clone().next().map(|machine| machine.size.clone());
-            Some(ScaleSet {
-                id: name.clone(),
-                name: name.clone(),
-                pool: tag.value.clone(),
-                size: machine_type.unwrap_or_default(),
-                current: members.count(),
-                desired: group.desired_capacity,
-                max: group.max_size,
-            })
-        });
+        let sets = self
+            .describe_groups(&filter)
+            .await?
+            .into_iter()
+            .filter_map(|group| {
+                let tag = group.tags.member.iter().find(|tag| tag.key == POOL_TAG)?;
+                let name = &group.auto_scaling_group_name;
+                let members = machines
+                    .iter()
+                    .filter(|machine| machine.set.as_ref() == Some(name));
+                let machine_type = members.clone().next().map(|machine| machine.size.clone());
+                Some(ScaleSet {
+                    id: name.clone(),
+                    name: name.clone(),
+                    pool: tag.value.clone(),
+                    size: machine_type.unwrap_or_default(),
+                    current: members.count(),
+                    desired: group.desired_capacity,
+                    max: group.max_size,
+                })
+            });
         Ok(sets.flat_map(ScaleSet::placeholders).collect())
     }
 
     /// Increases a scale set's size by one.
-    pub(super) async fn grow(&self, set: &str) -> Result<Started, CloudError> {
+    pub(super) async fn grow(&self, set: &str) -> Result<StartAnswer, CloudError> {
         let _guard = self.resize_lock.lock().await;
         let name = ("AutoScalingGroupName", set);
         let groups = self
@@ -151,12 +155,14 @@ impl Aws {
         let group = group.ok_or_else(|| CloudError(format!("scale set {set} does not exist")))?;
         let capacity = (group.desired_capacity + 1).to_string();
         let query = [name, ("DesiredCapacity", &capacity)];
-        let answer = self.call_api(SCALING_API, "SetDesiredCapacity", &query).await?;
-        answer.ok_or_error().map(|_| Started::Yes)
+        let answer = self
+            .call_api(SCALING_API, "SetDesiredCapacity", &query)
+            .await?;
+        answer.ok_or_error().map(|_| StartAnswer::Yes)
     }
 
     /// The result of a scale set's last attempt to create a machine. The set retries automatically.
-    pub(super) async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
+    pub(super) async fn last_launch_result(&self, set: &str) -> Result<StartAnswer, CloudError> {
         let query = [
             ("AutoScalingGroupName", set),
             ("MaxRecords", ACTIVITIES_MAX),
@@ -169,22 +175,26 @@ impl Aws {
             tracing::warn!(
                 "the role of this machine cannot ask why a scale set makes no machine; allow it autoscaling:DescribeScalingActivities"
             );
-            return Ok(Started::Yes);
+            return Ok(StartAnswer::Yes);
         }
         let response: ActivitiesResponse = parse_xml(&answer.ok_or_error()?.body)?;
         let activities = response.describe_scaling_activities_result.activities;
         let attempts = activities.member.into_iter();
         let attempts = attempts.filter(|activity| activity.description.starts_with("Launching"));
         let last_attempt = attempts.max_by_key(|activity| activity.start_time);
-        let failed_attempt =
-            last_attempt.filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
+        let failed_attempt = last_attempt
+            .filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
         let reason = failed_attempt.map(|failed_attempt| failed_attempt.status_message);
         Ok(match reason.filter(|reason| !reason.is_empty()) {
-            None => Started::Yes,
-            Some(reason) if NO_CAPACITY_MESSAGES.iter().any(|part| reason.contains(part)) => {
-                Started::NoCapacity(reason)
+            None => StartAnswer::Yes,
+            Some(reason)
+                if NO_CAPACITY_MESSAGES
+                    .iter()
+                    .any(|part| reason.contains(part)) =>
+            {
+                StartAnswer::NoCapacity(reason)
             }
-            Some(reason) => Started::Failed(reason),
+            Some(reason) => StartAnswer::Failed(reason),
         })
     }
 

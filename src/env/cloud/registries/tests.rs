@@ -70,7 +70,11 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
             "1.dkr.ecr.s3-eu-west-1.amazonaws.com/app",
             "1.dkr.ecr.eu-west-1.elb.amazonaws.com/app",
         ] {
-            assert_eq!(pull_secret(cloud, foreign_image, &[]).await, Ok(None), "{foreign_image}");
+            assert_eq!(
+                pull_secret(cloud, foreign_image, &[]).await,
+                Ok(None),
+                "{foreign_image}"
+            );
         }
     }
 }

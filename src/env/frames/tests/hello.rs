@@ -26,14 +26,14 @@ async fn a_handshake_reads_no_extra_byte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_protocols_are_refused_as_foreign() {
+async fn http_and_tls_are_refused_as_the_wrong_protocol() {
     for foreign_bytes in [
         "GET / HTTP/1.1\r\nHost: kagero\r\n\r\n",
         "\x16\x03\x01\x02\x00\x01\x00\x01",
     ] {
         let (mut one, mut other) = streams();
         other.write_all(foreign_bytes.as_bytes()).await.unwrap();
-        assert_eq!(receive(&mut one).await, Err(ConnectionError::Foreign));
+        assert_eq!(receive(&mut one).await, Err(ConnectionError::WrongProtocol));
     }
 }
 
@@ -44,6 +44,7 @@ async fn handshakes_are_bounded_in_size_and_time() {
     assert!(matches!(refused, Err(ConnectionError::TooLarge { .. })));
 
     write_hello(&mut one, &"").await.unwrap();
+    // 8 bytes of preamble, 4 of header and 1 of body. Reuse the preamble to announce a huge message.
     let mut written = [0; 13];
     other.read_exact(&mut written).await.unwrap();
     let (preamble, _) = written.split_at(8);
@@ -54,9 +55,9 @@ async fn handshakes_are_bounded_in_size_and_time() {
 
     let start = Instant::now();
     let silent = receive(&mut one).await.unwrap_err();
-    let deadline = Duration::from_millis(HELLO_MS_MAX);
-    assert_eq!(silent, ConnectionError::Silent(deadline));
-    assert_eq!(start.elapsed(), deadline);
+    let hello_timeout = Duration::from_millis(HELLO_MS_MAX);
+    assert_eq!(silent, ConnectionError::Silent(hello_timeout));
+    assert_eq!(start.elapsed(), hello_timeout);
 
     drop(other);
     assert!(receive(&mut one).await.unwrap_err().is_gone());

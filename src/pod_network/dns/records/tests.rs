@@ -21,7 +21,7 @@ fn endpoint(last_octet: u8, hostname: Option<&str>) -> DnsEndpoint {
     }
 }
 
-fn records() -> DnsRecords {
+fn example_records() -> DnsRecords {
     let mut records = DnsRecords::new("Cluster.Local").unwrap();
     let web = DnsService::ClusterIp {
         addresses: vec![[10, 43, 0, 20].into()],
@@ -37,7 +37,7 @@ fn records() -> DnsRecords {
         ("idle", DnsService::Headless(Vec::new())),
         ("outside", alias("www.example.org")),
         ("inside", alias("web.default.svc.cluster.local")),
-        ("circle", alias("circle.default.svc.cluster.local")),
+        ("loop", alias("loop.default.svc.cluster.local")),
     ] {
         records.set(&ServiceName::new("default", name), Some(service));
     }
@@ -52,6 +52,7 @@ fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     match records.answer(&query) {
         Answer::Outside { aliases, name } => format!("{} aliases, then {name}", aliases.len()),
         Answer::Complete(reply) if reply.answers.is_empty() => {
+            // Every empty reply except SERVFAIL must contain the zone's `SOA` record.
             assert_eq!(
                 reply.authorities.len(),
                 usize::from(reply.metadata.response_code != ResponseCode::ServFail)
@@ -69,10 +70,11 @@ fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     }
 }
 
+/// Checks the records that the conformance tests `dns-services`, `dns-pod-hostname` and `dns-pod-subdomain` require.
 #[test]
 fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
     use RecordType::{A, AAAA, CNAME, PTR, SRV, TXT};
-    let records = records();
+    let records = example_records();
     let cases = [
         ("web.default.svc.cluster.local.", A, "10.43.0.20"),
         ("WEB.default.SVC.cluster.local.", A, "10.43.0.20"),
@@ -129,7 +131,7 @@ fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
             A,
             "1 aliases, then www.example.org.",
         ),
-        ("circle.default.svc.cluster.local.", A, "ServFail"),
+        ("loop.default.svc.cluster.local.", A, "ServFail"),
         ("notcluster.local.", A, "0 aliases, then notcluster.local."),
     ];
     for (name, kind, expected) in cases {
@@ -140,7 +142,7 @@ fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
 #[test]
 fn names_resolve_to_ipv4_and_ipv6_addresses() {
     use RecordType::{A, AAAA, PTR, SRV};
-    let mut records = records();
+    let mut records = example_records();
     let ipv6 = |text: &str| text.parse::<IpAddr>().unwrap();
     let web = DnsService::ClusterIp {
         addresses: vec![[10, 43, 0, 20].into(), ipv6("fd00:43::14")],
@@ -159,7 +161,7 @@ fn names_resolve_to_ipv4_and_ipv6_addresses() {
     let db = DnsService::Headless(vec![named, named_ipv6, unnamed]);
     records.set(&ServiceName::new("default", "web"), Some(web));
     records.set(&ServiceName::new("default", "db"), Some(db));
-    let reverse = |text| Name::from(ipv6(text)).to_string();
+    let reverse_name = |text| Name::from(ipv6(text)).to_string();
     for (name, kind, expected) in [
         ("web.default.svc.cluster.local.", A, "10.43.0.20"),
         ("web.default.svc.cluster.local.", AAAA, "fd00:43::14"),
@@ -182,12 +184,12 @@ fn names_resolve_to_ipv4_and_ipv6_addresses() {
         ),
         ("fd00-42--9.default.pod.cluster.local.", AAAA, "fd00:42::9"),
         (
-            &reverse("fd00:43::14"),
+            &reverse_name("fd00:43::14"),
             PTR,
             "web.default.svc.cluster.local.",
         ),
         (
-            &reverse("fd00:42::2"),
+            &reverse_name("fd00:42::2"),
             PTR,
             "db-0.db.default.svc.cluster.local.",
         ),
@@ -199,7 +201,7 @@ fn names_resolve_to_ipv4_and_ipv6_addresses() {
 
 #[test]
 fn removed_endpoint_has_no_records() {
-    let mut records = records();
+    let mut records = example_records();
     records.set(
         &ServiceName::new("default", "db"),
         Some(DnsService::Headless(vec![endpoint(4, None)])),

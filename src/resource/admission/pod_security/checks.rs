@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::Level;
-use crate::resource::cache::pods::METADATA_SERVICE;
+use crate::resource::cache::pods::METADATA_SERVICE_ANNOTATION;
 use crate::resource::version::KUBERNETES_MINOR;
 
 // 1.34 forbids hosts in probes, 1.35 relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
 const _: () = assert!(KUBERNETES_MINOR == 33, "later versions have more rules");
 
-/// The violation of a rule as a reason and details; `None` if the pod meets the rule.
-type Violation = Option<(String, String)>;
+/// The reason and the details of a violation, or `None` if the pod meets the rule.
+type CheckResult = Option<(String, String)>;
 
 /// A pod's spec and its annotations.
 struct Pod<'a> {
@@ -31,7 +31,7 @@ struct Pod<'a> {
 /// 2. The minor version of Kubernetes (1.x) that added the rule.
 /// 3. The minor version from which the level `restricted` uses a stricter rule instead, if there is such a rule.
 /// 4. The function that checks the rule.
-type Check = (Level, u32, Option<u32>, fn(&Pod<'_>) -> Violation);
+type Check = (Level, u32, Option<u32>, fn(&Pod<'_>) -> CheckResult);
 
 use Level::{Baseline, Restricted};
 
@@ -57,8 +57,8 @@ const CHECKS: [Check; 18] = [
     (Restricted, 19, None, seccomp_is_set),
 ];
 
-/// Applies all rules of a level.
-pub(super) fn run(
+/// Applies all rules of a level. Returns the reason and the details of each violation.
+pub(super) fn find_violations(
     level: Level,
     minor: u32,
     spec: &Value,
@@ -69,9 +69,9 @@ pub(super) fn run(
         annotations,
         minor,
     };
-    let applies = |(lowest_level, since, replaced, _): &&Check| {
-        let replaced = level == Restricted && replaced.is_some_and(|since| minor >= since);
-        level >= *lowest_level && minor >= *since && !replaced
+    let applies = |(lowest_level, added_in, replaced_in, _): &&Check| {
+        let is_replaced = level == Restricted && replaced_in.is_some_and(|since| minor >= since);
+        level >= *lowest_level && minor >= *added_in && !is_replaced
     };
     let checks = CHECKS.iter().filter(applies);
     checks.filter_map(|(.., check)| check(&pod)).collect()
@@ -94,7 +94,8 @@ impl<'a> Pod<'a> {
             .collect()
     }
 
-    /// Describes who sets `securityContext.<field>` to a forbidden value, for example `pod and container "c"`.
+    /// Describes which parts of the pod set `securityContext.<field>` to a forbidden value, for example `pod and
+    /// container "c"`.
     ///
     /// `is_forbidden` is called for every value that is set, so the caller can use it to collect the forbidden values.
     fn describe_setters(
@@ -123,14 +124,15 @@ impl<'a> Pod<'a> {
 
 /// Formats container names for a message: `container "a"` or `containers "a", "b"`.
 fn list_containers(containers: &[&str]) -> String {
-    let word = plural("container", containers.len());
-    format!("{word} {}", quoted(containers.iter().copied()))
+    let noun = plural("container", containers.len());
+    format!("{noun} {}", quoted(containers.iter().copied()))
 }
 
-fn plural(word: &str, count: usize) -> String {
-    format!("{word}{}", if count == 1 { "" } else { "s" })
+fn plural(noun: &str, count: usize) -> String {
+    format!("{noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Formats texts as `"a", "b"`.
 fn quoted<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let texts = texts.into_iter().map(|text| format!("\"{text}\""));
     texts.collect::<Vec<_>>().join(", ")
@@ -146,7 +148,7 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.filter_map(Value::as_str)
 }
 
-fn app_armor(pod: &Pod<'_>) -> Violation {
+fn app_armor(pod: &Pod<'_>) -> CheckResult {
     const LEGACY_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
     let mut values = BTreeSet::new();
     let setters = pod.describe_setters("appArmorProfile", |profile| {
@@ -160,20 +162,25 @@ fn app_armor(pod: &Pod<'_>) -> Violation {
     let annotations = pod.annotations.as_object().into_iter().flatten();
     let annotations = annotations.filter(|(name, value)| {
         let value = value.as_str().unwrap_or_default();
-        let allowed = ["", "runtime/default"].contains(&value) || value.starts_with("localhost/");
-        name.starts_with(LEGACY_PREFIX) && !allowed
+        let is_allowed =
+            ["", "runtime/default"].contains(&value) || value.starts_with("localhost/");
+        name.starts_with(LEGACY_PREFIX) && !is_allowed
     });
-    let legacy: Vec<String> = annotations
+    let legacy_annotations: Vec<String> = annotations
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     let mut setters: Vec<String> = setters.into_iter().collect();
-    if !legacy.is_empty() {
-        setters.push(plural("annotation", legacy.len()));
+    if !legacy_annotations.is_empty() {
+        setters.push(plural("annotation", legacy_annotations.len()));
     }
     if setters.is_empty() {
         return None;
     }
-    let values: Vec<&str> = values.iter().chain(&legacy).map(String::as_str).collect();
+    let values: Vec<&str> = values
+        .iter()
+        .chain(&legacy_annotations)
+        .map(String::as_str)
+        .collect();
     let reason = plural("forbidden AppArmor profile", values.len());
     let (setters, values) = (setters.join(" and "), quoted(values));
     Some(violation(
@@ -185,21 +192,24 @@ fn app_armor(pod: &Pod<'_>) -> Violation {
 /// Returns a message if containers add capabilities that are not in `allowed`. The message names both the containers
 /// and the capabilities.
 fn forbidden_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
-    let mut added = BTreeSet::new();
+    let mut forbidden_names = BTreeSet::new();
     for container in pod.containers() {
-        let adds = texts(&container["securityContext"]["capabilities"]["add"]);
-        added.extend(adds.filter(|name| !allowed.contains(name)));
+        let container_adds = texts(&container["securityContext"]["capabilities"]["add"]);
+        forbidden_names.extend(container_adds.filter(|name| !allowed.contains(name)));
     }
     let containers = pod.containers_that(|container| {
-        texts(&container["securityContext"]["capabilities"]["add"]).any(|name| added.contains(name))
+        texts(&container["securityContext"]["capabilities"]["add"])
+            .any(|name| forbidden_names.contains(name))
     });
     (!containers.is_empty()).then(|| {
-        let (containers, added) = (list_containers(&containers), quoted(added));
-        format!("{containers} must not include {added} in securityContext.capabilities.add")
+        let (containers, forbidden_names) = (list_containers(&containers), quoted(forbidden_names));
+        format!(
+            "{containers} must not include {forbidden_names} in securityContext.capabilities.add"
+        )
     })
 }
 
-fn added_capabilities(pod: &Pod<'_>) -> Violation {
+fn added_capabilities(pod: &Pod<'_>) -> CheckResult {
     const ALLOWED: [&str; 13] = [
         "AUDIT_WRITE",
         "CHOWN",
@@ -221,16 +231,16 @@ fn added_capabilities(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn dropped_capabilities(pod: &Pod<'_>) -> Violation {
-    let not_dropping = pod.containers_that(|container| {
+fn dropped_capabilities(pod: &Pod<'_>) -> CheckResult {
+    let containers = pod.containers_that(|container| {
         let drops = &container["securityContext"]["capabilities"]["drop"];
         !texts(drops).any(|name| name == "ALL")
     });
     let mut details = Vec::new();
-    if !not_dropping.is_empty() {
-        let not_dropping = list_containers(&not_dropping);
+    if !containers.is_empty() {
+        let containers = list_containers(&containers);
         details.push(format!(
-            "{not_dropping} must set securityContext.capabilities.drop=[\"ALL\"]"
+            "{containers} must set securityContext.capabilities.drop=[\"ALL\"]"
         ));
     }
     details.extend(forbidden_capabilities(pod, &["NET_BIND_SERVICE"]));
@@ -240,29 +250,29 @@ fn dropped_capabilities(pod: &Pod<'_>) -> Violation {
     Some(violation("unrestricted capabilities", details.join("; ")))
 }
 
-fn host_namespaces(pod: &Pod<'_>) -> Violation {
-    let shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter();
-    let shared = shared.filter(|field| pod.spec[*field] == true);
-    let shared: Vec<_> = shared.map(|field| format!("{field}=true")).collect();
-    if shared.is_empty() {
+fn host_namespaces(pod: &Pod<'_>) -> CheckResult {
+    let host_fields = ["hostNetwork", "hostPID", "hostIPC"].into_iter();
+    let host_fields = host_fields.filter(|field| pod.spec[*field] == true);
+    let host_fields: Vec<_> = host_fields.map(|field| format!("{field}=true")).collect();
+    if host_fields.is_empty() {
         return None;
     }
-    Some(violation("host namespaces", shared.join(", ")))
+    Some(violation("host namespaces", host_fields.join(", ")))
 }
 
 /// Forbids access to the cloud's metadata service. Only Kagero has this rule. Through that service, a pod gets the
 /// machine's cloud credentials, which may allow more damage than control of the machine itself.
-fn metadata_service(pod: &Pod<'_>) -> Violation {
-    let value = &pod.annotations[METADATA_SERVICE];
+fn metadata_service(pod: &Pod<'_>) -> CheckResult {
+    let value = &pod.annotations[METADATA_SERVICE_ANNOTATION];
     (!value.is_null()).then(|| {
         violation(
             "cloud's metadata service",
-            format!("{METADATA_SERVICE}={value}"),
+            format!("{METADATA_SERVICE_ANNOTATION}={value}"),
         )
     })
 }
 
-fn volumes<'a>(pod: &Pod<'a>, test: impl Fn(&Value) -> bool) -> Vec<&'a Value> {
+fn volumes_that<'a>(pod: &Pod<'a>, test: impl Fn(&Value) -> bool) -> Vec<&'a Value> {
     let volumes = pod.spec["volumes"].as_array().into_iter().flatten();
     volumes.filter(|volume| test(volume)).collect()
 }
@@ -272,15 +282,18 @@ fn list_volumes(volumes: &[&Value]) -> String {
     format!("{} {}", plural("volume", volumes.len()), quoted(names))
 }
 
-fn host_paths(pod: &Pod<'_>) -> Violation {
-    let mounted = volumes(pod, |volume| !volume["hostPath"].is_null());
-    if mounted.is_empty() {
+fn host_paths(pod: &Pod<'_>) -> CheckResult {
+    let host_path_volumes = volumes_that(pod, |volume| !volume["hostPath"].is_null());
+    if host_path_volumes.is_empty() {
         return None;
     }
-    Some(violation("hostPath volumes", list_volumes(&mounted)))
+    Some(violation(
+        "hostPath volumes",
+        list_volumes(&host_path_volumes),
+    ))
 }
 
-fn volume_types(pod: &Pod<'_>) -> Violation {
+fn volume_types(pod: &Pod<'_>) -> CheckResult {
     const ALLOWED: [&str; 9] = [
         "configMap",
         "csi",
@@ -293,7 +306,7 @@ fn volume_types(pod: &Pod<'_>) -> Violation {
         "secret",
     ];
     let is_allowed = |volume: &Value| ALLOWED.iter().any(|kind| !volume[*kind].is_null());
-    let forbidden = volumes(pod, |volume| !is_allowed(volume));
+    let forbidden = volumes_that(pod, |volume| !is_allowed(volume));
     if forbidden.is_empty() {
         return None;
     }
@@ -303,40 +316,40 @@ fn volume_types(pod: &Pod<'_>) -> Violation {
         source.map_or("unknown", |(name, _)| name.as_str())
     });
     let kinds: BTreeSet<&str> = kinds.collect();
-    let uses = if forbidden.len() == 1 { "uses" } else { "use" };
-    let kind = plural("restricted volume type", kinds.len());
+    let verb = if forbidden.len() == 1 { "uses" } else { "use" };
+    let noun = plural("restricted volume type", kinds.len());
     let (names, kinds) = (list_volumes(&forbidden), quoted(kinds));
     Some(violation(
         "restricted volume types",
-        format!("{names} {uses} {kind} {kinds}"),
+        format!("{names} {verb} {noun} {kinds}"),
     ))
 }
 
-fn host_ports(pod: &Pod<'_>) -> Violation {
+fn host_ports(pod: &Pod<'_>) -> CheckResult {
     let ports_of = |container: &Value| -> BTreeSet<String> {
         let ports = container["ports"].as_array().into_iter().flatten();
         let ports = ports.filter_map(|port| port["hostPort"].as_i64());
-        let used = ports.filter(|port| *port != 0);
-        used.map(|port| port.to_string()).collect()
+        let host_ports = ports.filter(|port| *port != 0);
+        host_ports.map(|port| port.to_string()).collect()
     };
     let containers = pod.containers_that(|container| !ports_of(container).is_empty());
     if containers.is_empty() {
         return None;
     }
     let ports: BTreeSet<String> = pod.containers().flat_map(ports_of).collect();
-    let uses = if containers.len() == 1 { "uses" } else { "use" };
-    let (word, containers) = (
+    let verb = if containers.len() == 1 { "uses" } else { "use" };
+    let (noun, containers) = (
         plural("hostPort", ports.len()),
         list_containers(&containers),
     );
     let ports: Vec<String> = ports.into_iter().collect();
     Some(violation(
         "hostPort",
-        format!("{containers} {uses} {word} {}", ports.join(", ")),
+        format!("{containers} {verb} {noun} {}", ports.join(", ")),
     ))
 }
 
-fn privileged(pod: &Pod<'_>) -> Violation {
+fn privileged(pod: &Pod<'_>) -> CheckResult {
     let containers =
         pod.containers_that(|container| container["securityContext"]["privileged"] == true);
     if containers.is_empty() {
@@ -349,7 +362,7 @@ fn privileged(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn proc_mount(pod: &Pod<'_>) -> Violation {
+fn proc_mount(pod: &Pod<'_>) -> CheckResult {
     let custom_mount = |container: &Value| {
         let mount = container["securityContext"]["procMount"].as_str();
         mount.filter(|mount| *mount != "Default").map(str::to_owned)
@@ -369,29 +382,30 @@ fn proc_mount(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn se_linux(pod: &Pod<'_>) -> Violation {
+fn se_linux(pod: &Pod<'_>) -> CheckResult {
     let mut allowed = vec!["", "container_t", "container_init_t", "container_kvm_t"];
     if pod.minor >= 31 {
         allowed.push("container_engine_t");
     }
-    let (mut kinds, mut user, mut role) = (BTreeSet::new(), false, false);
+    let (mut kinds, mut is_user_set, mut is_role_set) = (BTreeSet::new(), false, false);
     let setters = pod.describe_setters("seLinuxOptions", |options| {
         let text = |field: &str| options[field].as_str().unwrap_or_default();
         let kind = text("type");
-        let bad_kind = !allowed.contains(&kind);
-        if bad_kind {
+        let is_kind_forbidden = !allowed.contains(&kind);
+        if is_kind_forbidden {
             kinds.insert(kind.to_owned());
         }
         let (has_user, has_role) = (!text("user").is_empty(), !text("role").is_empty());
-        (user, role) = (user | has_user, role | has_role);
-        bad_kind || has_user || has_role
+        is_user_set |= has_user;
+        is_role_set |= has_role;
+        is_kind_forbidden || has_user || has_role
     })?;
     let mut details = Vec::new();
     if !kinds.is_empty() {
         let names = quoted(kinds.iter().map(String::as_str));
         details.push(format!("{} {names}", plural("type", kinds.len())));
     }
-    for (is_set, field) in [(user, "user"), (role, "role")] {
+    for (is_set, field) in [(is_user_set, "user"), (is_role_set, "role")] {
         if is_set {
             details.push(format!("{field} may not be set"));
         }
@@ -405,7 +419,7 @@ fn se_linux(pod: &Pod<'_>) -> Violation {
 
 /// Checks only the field `seccompProfile`. Before Kubernetes 1.19 an annotation set the profile, but Kagero ignores
 /// that annotation.
-fn seccomp(pod: &Pod<'_>) -> Violation {
+fn seccomp(pod: &Pod<'_>) -> CheckResult {
     let mut values = BTreeSet::new();
     let setters = pod.describe_setters("seccompProfile", |profile| {
         let kind = profile["type"].as_str().unwrap_or_default();
@@ -422,7 +436,7 @@ fn seccomp(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn seccomp_is_set(pod: &Pod<'_>) -> Violation {
+fn seccomp_is_set(pod: &Pod<'_>) -> CheckResult {
     if let Some(forbidden) = seccomp(pod) {
         return Some(forbidden);
     }
@@ -446,8 +460,8 @@ fn containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
     (!containers_without.is_empty()).then(|| list_containers(&containers_without))
 }
 
-fn sysctls(pod: &Pod<'_>) -> Violation {
-    /// The allowed sysctls, each with the Kubernetes version that first allowed it.
+fn sysctls(pod: &Pod<'_>) -> CheckResult {
+    /// The allowed sysctls, each with the minor version of Kubernetes (1.x) that first allowed it.
     const ALLOWED: [(&str, u32); 12] = [
         ("kernel.shm_rmid_forced", 0),
         ("net.ipv4.ip_local_port_range", 0),
@@ -478,7 +492,7 @@ fn sysctls(pod: &Pod<'_>) -> Violation {
     Some(violation("forbidden sysctls", forbidden.join(", ")))
 }
 
-fn windows_host_process(pod: &Pod<'_>) -> Violation {
+fn windows_host_process(pod: &Pod<'_>) -> CheckResult {
     let setters =
         pod.describe_setters("windowsOptions", |options| options["hostProcess"] == true)?;
     Some(violation(
@@ -487,7 +501,7 @@ fn windows_host_process(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn privilege_escalation(pod: &Pod<'_>) -> Violation {
+fn privilege_escalation(pod: &Pod<'_>) -> CheckResult {
     let may_escalate =
         |container: &Value| container["securityContext"]["allowPrivilegeEscalation"] != false;
     let containers = pod.containers_that(may_escalate);
@@ -501,7 +515,7 @@ fn privilege_escalation(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn run_as_non_root(pod: &Pod<'_>) -> Violation {
+fn run_as_non_root(pod: &Pod<'_>) -> CheckResult {
     const REASON: &str = "runAsNonRoot != true";
     if let Some(setters) = pod.describe_setters("runAsNonRoot", |value| *value == false) {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
@@ -514,7 +528,7 @@ fn run_as_non_root(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-fn run_as_user(pod: &Pod<'_>) -> Violation {
+fn run_as_user(pod: &Pod<'_>) -> CheckResult {
     let setters = pod.describe_setters("runAsUser", |user| *user == 0)?;
     Some(violation(
         "runAsUser=0",

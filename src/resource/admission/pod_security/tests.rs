@@ -6,11 +6,11 @@ use super::*;
 
 fn violations(level: &str, spec: &Value) -> String {
     let (level, version) = level.split_once(':').unwrap_or((level, "latest"));
-    let rule = Rule {
+    let versioned_level = VersionedLevel {
         level: level.parse().unwrap(),
         version: version.parse().unwrap(),
     };
-    Violations::of(rule, spec, &Value::Null).to_string()
+    Violations::of(versioned_level, spec, &Value::Null).to_string()
 }
 
 /// A pod with one container `c` that has this security context.
@@ -71,13 +71,18 @@ fn baseline_forbids_access_to_the_node() {
 
 #[test]
 fn baseline_forbids_the_metadata_service() {
-    let rule = |level: Level| Rule {
+    let versioned_level = |level: Level| VersionedLevel {
         level,
         version: "latest".parse().unwrap(),
     };
     let annotations = json!({"kagero.dev/metadata-service": "allow"});
-    let violations_at =
-        |level| Violations::of(rule(level), &json!({"containers": []}), &annotations);
+    let violations_at = |level| {
+        Violations::of(
+            versioned_level(level),
+            &json!({"containers": []}),
+            &annotations,
+        )
+    };
     assert!(
         violations_at(Level::Baseline)
             .to_string()
@@ -98,11 +103,11 @@ fn restricted_requires_a_hardened_pod() {
     let hardened = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]},
         "runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
     assert_eq!(violations("restricted", &pod_with_context(&hardened)), "");
-    let mut nfs = pod_with_context(&hardened);
-    nfs["volumes"] = json!([{"name": "v", "nfs": {"server": "s", "path": "/"}}]);
-    nfs["securityContext"] = json!({"runAsUser": 0});
+    let mut pod_with_nfs = pod_with_context(&hardened);
+    pod_with_nfs["volumes"] = json!([{"name": "v", "nfs": {"server": "s", "path": "/"}}]);
+    pod_with_nfs["securityContext"] = json!({"runAsUser": 0});
     assert_eq!(
-        violations("restricted", &nfs),
+        violations("restricted", &pod_with_nfs),
         "restricted volume types (volume \"v\" uses restricted volume type \"nfs\"), runAsUser=0 (pod must not set runAsUser=0)"
     );
     assert_eq!(
@@ -117,6 +122,7 @@ fn restricted_requires_a_hardened_pod() {
 
 #[test]
 fn namespace_labels_set_the_policy() {
+    // Returns the `enforce` level, the `warn` level, and the paths of the invalid labels.
     let policy = |labels: Value| {
         let mut causes = Causes::default();
         let namespace = json!({"metadata": {"labels": labels}});
@@ -153,23 +159,23 @@ fn namespace_labels_set_the_policy() {
 }
 
 #[test]
-fn stricter_namespace_warns_of_its_existing_pods() {
+fn a_stricter_level_causes_warnings_about_existing_pods() {
     let pod = |name: &str, context: Value| json!({"metadata": {"name": name}, "spec": pod_with_context(&context)});
     let pods = [
         pod("a", json!({"privileged": true})),
         pod("b", json!({})),
         pod("c", json!({"privileged": true})),
     ];
-    let rule = Rule {
+    let versioned_level = VersionedLevel {
         level: Level::Baseline,
         version: Version::default(),
     };
     assert_eq!(
-        existing_pod_warnings("n", rule, pods.iter()),
+        existing_pod_warnings("n", versioned_level, pods.iter()),
         [
             "existing pods in namespace \"n\" violate the new PodSecurity enforce level \"baseline:latest\"",
             "a (and 1 other pod): privileged",
         ]
     );
-    assert!(existing_pod_warnings("n", rule, pods[1..2].iter()).is_empty());
+    assert!(existing_pod_warnings("n", versioned_level, pods[1..2].iter()).is_empty());
 }

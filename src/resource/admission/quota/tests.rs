@@ -6,10 +6,10 @@ use super::*;
 
 fn usage_text(prefix: &str, object: &Value) -> String {
     let json = object.to_string();
-    let decoded = Decoded::new(prefix, json.as_bytes()).unwrap();
+    let decoded = OwnedObject::new(prefix, json.as_bytes()).unwrap();
     let (used, _) = usage(prefix, decoded.get(), Timestamp::UNIX_EPOCH);
     let used = used.iter().filter(|(_, sum)| **sum != Quantity::default());
-    let used = used.map(|(name, sum)| format!("{name}={}", text(name, *sum)));
+    let used = used.map(|(name, sum)| format!("{name}={}", format_amount(name, *sum)));
     used.collect::<Vec<_>>().join(" ")
 }
 
@@ -79,16 +79,16 @@ fn scopes_select_pods() {
     };
     let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
         {"topologyKey": "t", "namespaces": ["other"]}]}});
-    let pod: Pod = serde_json::from_value(json!({
+    let special_pod: Pod = serde_json::from_value(json!({
         "metadata": {}, "status": {"qosClass": "BestEffort"},
         "spec": {"containers": [], "activeDeadlineSeconds": 5, "priorityClassName": "high", "affinity": affinity},
     }))
     .unwrap();
-    let plain: Pod = serde_json::from_value(
+    let plain_pod: Pod = serde_json::from_value(
         json!({"metadata": {}, "status": {"qosClass": "Burstable"}, "spec": {"containers": []}}),
     )
     .unwrap();
-    for (quota, matches_pod, matches_plain) in [
+    for (quota, matches_special, matches_plain) in [
         (quota(json!({})), true, true),
         (scope("BestEffort"), true, false),
         (scope("NotBestEffort"), false, true),
@@ -100,14 +100,19 @@ fn scopes_select_pods() {
         (priority("NotIn", json!(["high"])), false, true),
         (priority("DoesNotExist", json!(null)), false, true),
     ] {
-        let found = [&pod, &plain].map(|pod| is_in_scope(&quota, Object::Pod(pod)));
-        assert_eq!(found, [matches_pod, matches_plain], "{:?}", quota.spec);
+        let results = [&special_pod, &plain_pod].map(|pod| is_in_scope(&quota, Object::Pod(pod)));
+        assert_eq!(
+            results,
+            [matches_special, matches_plain],
+            "{:?}",
+            quota.spec
+        );
     }
     assert!(!is_in_scope(&scope("NotTerminating"), Object::Other));
 }
 
 #[test]
-fn a_cpu_quota_requires_cpu_in_every_container() {
+fn every_container_must_specify_the_resources_that_a_quota_limits() {
     let quota: ResourceQuota = serde_json::from_value(
         json!({"metadata": {}, "spec": {"hard": {"limits.cpu": "1", "memory": "1Gi", "pods": "1"}}}),
     )
@@ -115,7 +120,7 @@ fn a_cpu_quota_requires_cpu_in_every_container() {
     let containers = json!([{"name": "a", "resources": {"limits": {"cpu": "1"}}}, {"name": "b"}]);
     let pod = json!({"metadata": {}, "spec": {"containers": containers}});
     let pod: Pod = serde_json::from_value(pod).unwrap();
-    let missing = missing_resources_error(&hard(&quota), &pod);
+    let missing = missing_resources_error(&hard_limits(&quota), &pod);
     assert_eq!(
         missing.as_deref(),
         Some("must specify limits.cpu for: b; memory for: a,b")
@@ -128,7 +133,7 @@ fn pod_level_resources_make_container_resources_optional() {
         let spec = json!({"containers": [{"name": "c"}], "resources": resources});
         serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()
     };
-    let hard = Amounts::from([("limits.cpu".to_owned(), Quantity::whole(1))]);
+    let hard = Amounts::from([("limits.cpu".to_owned(), Quantity::from_units(1))]);
     let missing = "must specify limits.cpu for: c".to_owned();
     assert_eq!(
         missing_resources_error(&hard, &pod(json!({}))),

@@ -8,16 +8,20 @@ use crate::resource::limits::truncated;
 
 /// Calls the getter `name` (such as `getHours`) on a time. The time zone is `zone`, or UTC by default. Returns `None`
 /// if there is no such getter.
-pub(super) fn part(name: &str, time: Timestamp, zone: Option<&str>) -> Option<Result<i64, String>> {
-    let zone = match zone.map(|name| (name, time_zone(name))) {
+pub(super) fn call_getter(
+    name: &str,
+    time: Timestamp,
+    zone: Option<&str>,
+) -> Option<Result<i64, String>> {
+    let zone = match zone.map(|text| (text, time_zone(text))) {
         None => TimeZone::UTC,
         Some((_, Some(zone))) => zone,
-        Some((name, None)) => return Some(Err(format!("unknown time zone {}", truncated(name)))),
+        Some((text, None)) => return Some(Err(format!("unknown time zone {}", truncated(text)))),
     };
     let local = time.to_zoned(zone);
     Some(Ok(match name {
         "getFullYear" => local.year().into(),
-        // January is 0.
+        // CEL counts months and days from 0. Only `getDate` counts from 1.
         "getMonth" => i64::from(local.month()) - 1,
         "getDate" => local.day().into(),
         "getDayOfMonth" => i64::from(local.day()) - 1,

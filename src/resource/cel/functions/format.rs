@@ -8,6 +8,8 @@ use super::text_of;
 
 /// The maximum number of digits after the decimal point, the same as cel-go's default.
 const PRECISION_MAX: usize = 100;
+/// The number of digits after the decimal point if a clause does not give one.
+const DEFAULT_PRECISION: usize = 6;
 
 /// Replaces each clause (`%s`, `%.2f`, …) by the next value.
 pub(super) fn format(text: &str, values: &[Val<'_>]) -> Result<String, String> {
@@ -22,17 +24,17 @@ pub(super) fn format(text: &str, values: &[Val<'_>]) -> Result<String, String> {
             rest = after;
             continue;
         }
-        let mut precision = 6;
+        let mut precision = DEFAULT_PRECISION;
         if let Some(after) = rest.strip_prefix('.') {
-            let digits = after
+            let digit_count = after
                 .find(|c: char| !c.is_ascii_digit())
                 .unwrap_or(after.len());
-            let given = after[..digits].parse().ok();
+            let given = after[..digit_count].parse().ok();
             let given = given.filter(|precision| *precision <= PRECISION_MAX);
             precision = given.ok_or_else(|| {
                 format!("a precision must be a number of at most {PRECISION_MAX}")
             })?;
-            rest = &after[digits..];
+            rest = &after[digit_count..];
         }
         let clause = rest.chars().next().ok_or("unexpected end of string")?;
         rest = &rest[clause.len_utf8()..];
@@ -94,8 +96,8 @@ fn group_thousands(number: &str) -> String {
     let end = number.find('.').unwrap_or(number.len());
     let mut out = String::new();
     for (at, c) in number[..end].char_indices() {
-        let left = end - at;
-        if out.ends_with(|c: char| c.is_ascii_digit()) && left.is_multiple_of(3) {
+        let digits_remaining = end - at;
+        if out.ends_with(|c: char| c.is_ascii_digit()) && digits_remaining.is_multiple_of(3) {
             out.push(',');
         }
         out.push(c);
@@ -105,9 +107,9 @@ fn group_thousands(number: &str) -> String {
 
 /// Formats a number in scientific notation, such as `1.052033 × 10⁰³`.
 fn scientific(number: f64, precision: usize) -> String {
-    const DIGITS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
+    const SUPERSCRIPTS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
     let text = format!("{number:.precision$e}");
-    let Some((digits, exponent)) = text.split_once('e') else {
+    let Some((mantissa, exponent)) = text.split_once('e') else {
         return text; // Infinity and NaN have no exponent.
     };
     let (sign, exponent) = match exponent.strip_prefix('-') {
@@ -115,11 +117,13 @@ fn scientific(number: f64, precision: usize) -> String {
         None => ("", exponent),
     };
     let exponent = format!("{exponent:0>2}");
-    let digit = |digit: u8| DIGITS[usize::from(digit - b'0')];
-    let exponent: String = exponent.bytes().map(digit).collect();
-    format!("{digits}\u{202f}×\u{202f}10{sign}{exponent}")
+    let superscript = |digit: u8| SUPERSCRIPTS[usize::from(digit - b'0')];
+    let exponent: String = exponent.bytes().map(superscript).collect();
+    // U+202F is a narrow space that does not break the line.
+    format!("{mantissa}\u{202f}×\u{202f}10{sign}{exponent}")
 }
 
+/// Formats a value for `%s`. A string gets no quotes, unless it is inside a list or a map.
 fn unquoted(value: &Val<'_>) -> Option<String> {
     match value {
         Val::Null => Some("null".to_owned()),

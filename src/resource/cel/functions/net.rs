@@ -21,26 +21,33 @@ pub(super) fn call_on_url<'a>(name: &str, url: &url::Url) -> Option<Val<'a>> {
     })
 }
 
-pub(super) fn masked(address: IpAddr, bits: u8) -> IpAddr {
+/// Keeps the first `prefix_len` bits of the address, and sets the other bits to zero.
+pub(super) fn masked(address: IpAddr, prefix_len: u8) -> IpAddr {
     match address {
         IpAddr::V4(address) => {
-            let mask = u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0);
+            let mask = u32::MAX
+                .checked_shl(32 - u32::from(prefix_len))
+                .unwrap_or(0);
             IpAddr::V4((u32::from(address) & mask).into())
         }
         IpAddr::V6(address) => {
-            let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0);
+            let mask = u128::MAX
+                .checked_shl(128 - u32::from(prefix_len))
+                .unwrap_or(0);
             IpAddr::V6((u128::from(address) & mask).into())
         }
     }
 }
 
-pub(super) fn cidr_contains(address: IpAddr, bits: u8, other: IpAddr) -> bool {
-    address.is_ipv4() == other.is_ipv4() && masked(address, bits) == masked(other, bits)
+/// Whether the range `address/prefix_len` contains the address `other`.
+pub(super) fn cidr_contains(address: IpAddr, prefix_len: u8, other: IpAddr) -> bool {
+    address.is_ipv4() == other.is_ipv4() && masked(address, prefix_len) == masked(other, prefix_len)
 }
 
+/// Parses a range such as `10.0.0.0/8` into its address and its prefix length.
 pub(super) fn parse_cidr(text: &str) -> Option<(IpAddr, u8)> {
-    let (address, bits) = text.split_once('/')?;
-    let (address, bits): (IpAddr, u8) = (address.parse().ok()?, bits.parse().ok()?);
-    let bits_max = if address.is_ipv4() { 32 } else { 128 };
-    (bits <= bits_max).then_some((address, bits))
+    let (address, prefix_len) = text.split_once('/')?;
+    let (address, prefix_len): (IpAddr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);
+    let prefix_len_max = if address.is_ipv4() { 32 } else { 128 };
+    (prefix_len <= prefix_len_max).then_some((address, prefix_len))
 }

@@ -15,8 +15,8 @@ pub fn paths(resources: &[Resource]) -> Map<String, Value> {
     let mut hashes = BTreeMap::new();
     for resource in resources {
         let hash = hashes
-            .entry(served(resource).root_path())
-            .or_insert_with(|| fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]));
+            .entry(served_kind(resource).root_path())
+            .or_insert_with(|| fnv::hash(fnv::INITIAL_STATE, &[FORMAT_VERSION]));
         *hash = fnv::hash(
             *hash,
             format!("{:016X}", resource.definition().fingerprint()).as_bytes(),
@@ -31,8 +31,8 @@ pub fn paths(resources: &[Resource]) -> Map<String, Value> {
 
 /// The document of these custom resources, as JSON.
 pub fn document(resources: &[Resource]) -> String {
-    let all = parts::of(resources.iter().map(document_of_one));
-    let (paths, schemas) = parts::to_json(all, DOCUMENT_BYTES_MAX);
+    let all_parts = parts::from_documents(resources.iter().map(resource_document));
+    let (paths, schemas) = parts::to_json(all_parts, DOCUMENT_BYTES_MAX);
     let info = info();
     format!(
         r#"{{"components":{{"schemas":{{{schemas}}}}},"info":{info},"openapi":"3.0.0","paths":{{{paths}}}}}"#
@@ -40,36 +40,36 @@ pub fn document(resources: &[Resource]) -> String {
 }
 
 /// The document of one version of one custom resource.
-pub(super) fn document_of_one(resource: &Resource) -> Value {
-    let kind = served(resource);
+pub(super) fn resource_document(resource: &Resource) -> Value {
+    let kind = served_kind(resource);
     let mut document = document_of(&[&kind]);
     let schemas = &mut document["components"]["schemas"];
-    schemas[kind.custom_name()] = full_schema(resource, &kind);
-    let list = &mut schemas[kind.custom_name() + "List"];
+    schemas[kind.custom_schema_name()] = full_schema(resource, &kind);
+    let list = &mut schemas[kind.custom_schema_name() + "List"];
     list["x-kubernetes-group-version-kind"][0]["kind"] = resource.row().list_kind().into();
     document
 }
 
-fn served(resource: &Resource) -> Served<'_> {
+fn served_kind(resource: &Resource) -> Served<'_> {
     Served::of(&resource.row())
 }
 
 /// The schema from the CustomResourceDefinition, with `apiVersion`, `kind` and `metadata` added.
 fn full_schema(resource: &Resource, kind: &Served<'_>) -> Value {
-    let mut full = resource.schema_text();
+    let mut root = resource.schema_json();
     let metadata = component_name(schema::metadata().name);
-    let text = || json!({"type": "string"});
-    if full["properties"].is_null() {
-        full["properties"] = json!({});
+    let string_schema = || json!({"type": "string"});
+    if root["properties"].is_null() {
+        root["properties"] = json!({});
     }
     for (name, schema) in [
-        ("apiVersion", text()),
-        ("kind", text()),
+        ("apiVersion", string_schema()),
+        ("kind", string_schema()),
         ("metadata", reference(&metadata)),
     ] {
-        full["properties"][name] = schema;
+        root["properties"][name] = schema;
     }
-    full["type"] = "object".into();
-    full["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
-    full
+    root["type"] = "object".into();
+    root["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
+    root
 }

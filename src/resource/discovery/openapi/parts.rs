@@ -1,13 +1,14 @@
 //! Joins small OpenAPI documents into a large one.
 //!
-//! As a JSON value, the document of one custom resource takes 250 KB of memory, and one with a large schema takes 35 MB.
+//! As a JSON value, the document of one custom resource takes 250 KB of memory, or 35 MB if its schema is large.
 //! So each small document is encoded and dropped before the next one is built.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-/// A document that has reached this many bytes gets no more custom resources. About three thousand small ones fit.
+/// When the large document has reached this many bytes, further custom resources are left out. The limit is enough for
+/// about three thousand small custom resources.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 /// What one small document adds to the large one.
@@ -17,12 +18,12 @@ pub(super) struct Part {
     pub schemas: Map<String, Value>,
 }
 
-/// The parts of these v3 documents.
-pub(super) fn of(documents: impl Iterator<Item = Value>) -> impl Iterator<Item = Part> {
-    let mut names = BTreeSet::new();
+/// Converts each OpenAPI v3 document to a [`Part`].
+pub(super) fn from_documents(documents: impl Iterator<Item = Value>) -> impl Iterator<Item = Part> {
+    let mut seen_schemas = BTreeSet::new();
     documents.map(move |mut document| {
         let mut schemas = members(document["components"]["schemas"].take());
-        schemas.retain(|name, _| names.insert(name.clone()));
+        schemas.retain(|name, _| seen_schemas.insert(name.clone()));
         Part {
             paths: members(document["paths"].take()),
             schemas,
@@ -30,7 +31,7 @@ pub(super) fn of(documents: impl Iterator<Item = Value>) -> impl Iterator<Item =
     })
 }
 
-/// The members of an object; none for any other value.
+/// The members of a JSON object. The result is empty for any other value.
 pub(super) fn members(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(members) => members,
@@ -38,12 +39,13 @@ pub(super) fn members(value: Value) -> Map<String, Value> {
     }
 }
 
-/// The paths and the schemas of the parts, each as JSON without the outer braces. Stops after `bytes_max` bytes.
+/// The paths and the schemas of the parts, each as JSON without the outer braces. Ignores the remaining parts when the
+/// output has reached `bytes_max` bytes.
 pub(super) fn to_json(parts: impl Iterator<Item = Part>, bytes_max: usize) -> (String, String) {
     let (mut paths, mut schemas) = (String::new(), String::new());
     for part in parts {
-        put_members(&mut paths, part.paths);
-        put_members(&mut schemas, part.schemas);
+        append_members(&mut paths, part.paths);
+        append_members(&mut schemas, part.schemas);
         if paths.len() + schemas.len() >= bytes_max {
             break;
         }
@@ -51,7 +53,8 @@ pub(super) fn to_json(parts: impl Iterator<Item = Part>, bytes_max: usize) -> (S
     (paths, schemas)
 }
 
-fn put_members(out: &mut String, members: Map<String, Value>) {
+/// Appends the members to `out` as JSON, without the outer braces.
+fn append_members(out: &mut String, members: Map<String, Value>) {
     if !out.is_empty() && !members.is_empty() {
         out.push(',');
     }
@@ -68,7 +71,7 @@ mod tests {
     #[test]
     fn documents_are_joined_until_the_limit_is_reached() {
         let document = |n: usize| json!({"paths": {format!("/{n}"): n}, "components": {"schemas": {"shared": n}}});
-        let (paths, schemas) = to_json(of((0..1_000).map(document)), 30);
+        let (paths, schemas) = to_json(from_documents((0..1_000).map(document)), 30);
         assert_eq!(paths, r#""/0":0,"/1":1,"/2":2"#);
         assert_eq!(schemas, r#""shared":0"#);
     }

@@ -12,7 +12,7 @@ const JSON: &str = "application/json";
 const STATUS: &str = "apimachinery.pkg.apis.meta.v1.Status";
 const DELETE_OPTIONS: &str = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
 
-/// The query parameters of each type of operation.
+/// The query parameters of writes. The following constants list those of the other types of operations.
 const WRITE_PARAMS: &[&str] = &["dryRun", "fieldManager", "fieldValidation"];
 const DELETE_PARAMS: &[&str] = &["dryRun", "gracePeriodSeconds", "propagationPolicy"];
 const SELECTOR_PARAMS: &[&str] = &["fieldSelector", "labelSelector"];
@@ -40,11 +40,13 @@ const TERMINAL_PARAMS: &[&str] = &["container", "stderr", "stdin", "stdout", "tt
 /// Describes the OpenAPI operation for one API verb, such as `list`.
 struct Verb {
     name: &'static str,
+    /// The HTTP method, in lower case.
     method: &'static str,
     /// Its `x-kubernetes-action`.
     action: &'static str,
     /// The first word of its `operationId`.
     id_prefix: &'static str,
+    /// The names of its query parameters, in groups.
     query: &'static [&'static [&'static str]],
 }
 
@@ -62,6 +64,7 @@ const fn verb(
 }
 
 const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE_PARAMS]);
+// The four strings of each verb are its name, its HTTP method, its action and the prefix of its `operationId`.
 const COLLECTION_VERBS: [Verb; 3] = [
     verb(
         ["list", "get", "list", "list"],
@@ -85,7 +88,7 @@ const OBJECT_VERBS: [Verb; 4] = [
 
 /// All paths of a kind that have operations.
 pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
-    let collection = kind.collection_path();
+    let collection_path = kind.collection_path();
     let scope = if kind.namespaced { "Namespaced" } else { "" };
     let id_suffix = format!("{scope}{}", kind.kind);
     let operations = |verbs: &[Verb], id_suffix: &str| -> Map<String, Value> {
@@ -94,29 +97,30 @@ pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
             verbs.map(|verb| (verb.method.into(), operation(kind, kind, verb, id_suffix)));
         operations.collect()
     };
-    let object = format!("{collection}/{{name}}");
+    let object_path = format!("{collection_path}/{{name}}");
     let mut paths = vec![
-        (collection, operations(&COLLECTION_VERBS, &id_suffix)),
-        (object.clone(), operations(&OBJECT_VERBS, &id_suffix)),
+        (collection_path, operations(&COLLECTION_VERBS, &id_suffix)),
+        (object_path.clone(), operations(&OBJECT_VERBS, &id_suffix)),
     ];
     if kind.namespaced {
         let id_suffix = format!("{}ForAllNamespaces", kind.kind);
         let path = format!("/{}/{}", kind.root_path(), kind.plural);
-        paths.push((path, operations(&COLLECTION_VERBS[..1], &id_suffix)));
+        let list_verb = &COLLECTION_VERBS[..1];
+        paths.push((path, operations(list_verb, &id_suffix)));
     }
     for subresource in kind.subresources {
         let id_suffix = format!("{id_suffix}{}", capitalize(subresource.name));
-        let path = format!("{object}/{}", subresource.name);
+        let path = format!("{object_path}/{}", subresource.name);
         paths.push((path, subresource_operations(kind, subresource, &id_suffix)));
     }
     paths.retain(|(_, operations)| !operations.is_empty());
-    let item = |(path, mut item): (String, Map<String, Value>)| {
+    let with_path_parameters = |(path, mut item): (String, Map<String, Value>)| {
         let names = ["name", "namespace"].into_iter();
         let names = names.filter(|name| path.contains(&format!("{{{name}}}")));
         item.insert("parameters".into(), names.map(path_parameter).collect());
         (path, item.into())
     };
-    paths.into_iter().map(item).collect()
+    paths.into_iter().map(with_path_parameters).collect()
 }
 
 fn subresource_operations(
@@ -124,7 +128,7 @@ fn subresource_operations(
     subresource: &Subresource,
     id_suffix: &str,
 ) -> Map<String, Value> {
-    let body_kind = kind.kind_of(subresource);
+    let body_kind = kind.subresource_kind(subresource);
     // These subresources return text or a stream, not an object.
     let stream_params: Option<&[&[&str]]> = match subresource.name {
         "log" => Some(&[LOG_PARAMS]),
@@ -160,9 +164,9 @@ fn subresource_operations(
         .collect()
 }
 
-/// Builds an operation on a path of `owner`. The operation accepts and returns objects of `kind`. `owner` and `kind`
+/// Builds an operation on a path of `path_kind`. The operation accepts and returns objects of `kind`. The two kinds
 /// differ for some subresources: for `deployments/scale`, they are Deployment and Scale.
-fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, id_suffix: &str) -> Value {
+fn operation(path_kind: &Served<'_>, kind: &Served<'_>, verb: &Verb, id_suffix: &str) -> Value {
     let object = reference(&kind.schema_name());
     let status = || reference(&component_name(STATUS));
     let response_schema = match verb.name {
@@ -184,19 +188,20 @@ fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, id_suffix: &str
         _ => id_suffix.to_owned(),
     };
     let mut operation = json!({
-        "operationId": operation_id(verb.id_prefix, owner, &id_suffix),
+        "operationId": operation_id(verb.id_prefix, path_kind, &id_suffix),
         "parameters": query_parameters(verb.query),
         "responses": responses,
         "x-kubernetes-action": verb.action,
         "x-kubernetes-group-version-kind": kind.group_version_kind(),
     });
-    let content = match verb.method {
+    let request_content = match verb.method {
         "post" | "put" => json!({JSON: {"schema": object}}),
         "delete" => json!({JSON: {"schema": reference(&component_name(DELETE_OPTIONS))}}),
-        "patch" => patch_content_types(owner),
+        "patch" => patch_content_types(path_kind),
         _ => return operation,
     };
-    operation["requestBody"] = json!({"content": content, "required": verb.method != "delete"});
+    operation["requestBody"] =
+        json!({"content": request_content, "required": verb.method != "delete"});
     operation
 }
 
@@ -208,7 +213,7 @@ fn patch_content_types(kind: &Served<'_>) -> Value {
         "application/apply-patch+yaml": object,
     });
     // kubectl sends a strategic merge patch whenever that content type is listed. Only built-in types support it.
-    if kind.ty().is_some() {
+    if kind.built_in_type().is_some() {
         content["application/strategic-merge-patch+json"] = object;
     }
     content
@@ -219,7 +224,7 @@ fn error_response() -> Value {
     json!({"description": "Why the request failed", "content": content})
 }
 
-/// For example `readAppsV1NamespacedDeployment`.
+/// Builds an `operationId`, for example `readAppsV1NamespacedDeployment`.
 fn operation_id(id_prefix: &str, kind: &Served<'_>, id_suffix: &str) -> String {
     let group = match kind.group {
         "" => "core",

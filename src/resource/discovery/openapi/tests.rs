@@ -1,27 +1,29 @@
-//! Tests what kubectl needs from the documents.
+//! Tests that the OpenAPI v3 documents contain what kubectl needs.
 
 use super::*;
 
 pub(super) const SERVED: [Served<'static>; 4] = [
-    served("", "v1", "pods", "Pod", true),
-    served("", "v1", "nodes", "Node", false),
-    served("apps", "v1", "deployments", "Deployment", true),
-    served("stable.example.com", "v1", "crontabs", "CronTab", true),
+    namespaced_kind("", "v1", "pods", "Pod"),
+    Served {
+        namespaced: false,
+        ..namespaced_kind("", "v1", "nodes", "Node")
+    },
+    namespaced_kind("apps", "v1", "deployments", "Deployment"),
+    namespaced_kind("stable.example.com", "v1", "crontabs", "CronTab"),
 ];
 
-const fn served(
+const fn namespaced_kind(
     group: &'static str,
     version: &'static str,
     plural: &'static str,
     kind: &'static str,
-    namespaced: bool,
 ) -> Served<'static> {
     Served {
         group,
         version,
         plural,
         kind,
-        namespaced,
+        namespaced: true,
         no_effect_reason: None,
         verbs: &["create", "delete", "get", "list", "patch", "update"],
         subresources: &[],
@@ -71,27 +73,30 @@ fn every_kind_has_a_patch_operation_with_field_validation() {
 
 #[test]
 fn all_references_resolve() {
-    fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
+    fn collect_references<'a>(value: &'a Value, references: &mut Vec<&'a str>) {
         match value {
             Value::Object(map) => {
-                found.extend(map.get("$ref").and_then(Value::as_str));
-                map.values().for_each(|value| references(value, found));
+                references.extend(map.get("$ref").and_then(Value::as_str));
+                map.values()
+                    .for_each(|value| collect_references(value, references));
             }
-            Value::Array(items) => items.iter().for_each(|value| references(value, found)),
+            Value::Array(items) => items
+                .iter()
+                .for_each(|value| collect_references(value, references)),
             _ => {}
         }
     }
-    let custom = document(&SERVED, "stable.example.com", "v1").unwrap();
+    let custom_document = document(&SERVED, "stable.example.com", "v1").unwrap();
     for document in [
         built_in_document(""),
         built_in_document("apps"),
         built_in_document("authorization.k8s.io"),
-        custom,
+        custom_document,
     ] {
-        let mut found = Vec::new();
-        references(&document, &mut found);
-        assert!(found.len() > 10);
-        for reference in found {
+        let mut references = Vec::new();
+        collect_references(&document, &mut references);
+        assert!(references.len() > 10);
+        for reference in references {
             let name = reference.strip_prefix("#/components/schemas/").unwrap();
             assert!(
                 document["components"]["schemas"].get(name).is_some(),
@@ -151,44 +156,53 @@ fn built_in_document(group: &str) -> Value {
 #[test]
 fn operations_describe_their_requests_and_responses() {
     let paths = &built_in_document("apps")["paths"];
-    let base = "/apis/apps/v1/namespaces/{namespace}/deployments";
-    let (object, scale) = (format!("{base}/{{name}}"), format!("{base}/{{name}}/scale"));
-    let all_namespaces = "/apis/apps/v1/deployments";
+    let collection_path = "/apis/apps/v1/namespaces/{namespace}/deployments";
+    let (object_path, scale_path) = (
+        format!("{collection_path}/{{name}}"),
+        format!("{collection_path}/{{name}}/scale"),
+    );
+    let all_namespaces_path = "/apis/apps/v1/deployments";
     let (deployment, list) = ("api.apps.v1.Deployment", "api.apps.v1.DeploymentList");
-    let options = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
+    let delete_options = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
     let scale_type = "api.autoscaling.v1.Scale";
     for (path, method, id, request, response) in [
         (
-            base,
+            collection_path,
             "post",
             "createAppsV1NamespacedDeployment",
             Some(deployment),
             deployment,
         ),
-        (base, "get", "listAppsV1NamespacedDeployment", None, list),
         (
-            all_namespaces,
+            collection_path,
+            "get",
+            "listAppsV1NamespacedDeployment",
+            None,
+            list,
+        ),
+        (
+            all_namespaces_path,
             "get",
             "listAppsV1DeploymentForAllNamespaces",
             None,
             list,
         ),
         (
-            base,
+            collection_path,
             "delete",
             "deleteAppsV1CollectionNamespacedDeployment",
-            Some(options),
+            Some(delete_options),
             "apimachinery.pkg.apis.meta.v1.Status",
         ),
         (
-            &object,
+            &object_path,
             "get",
             "readAppsV1NamespacedDeployment",
             None,
             deployment,
         ),
         (
-            &scale,
+            &scale_path,
             "put",
             "replaceAppsV1NamespacedDeploymentScale",
             Some(scale_type),

@@ -12,33 +12,34 @@ use super::{Served, custom, document_of, info};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 
-/// The length of the hash at the start of the result of [`hashed_document`].
+/// The length of the hash that [`hash_and_document`] puts before the document.
 pub const HASH_BYTES: usize = 16;
 
 /// Returns a hash followed by the body of `GET /openapi/v2`. The hash lets clients cache the document until it
 /// changes.
-pub fn hashed_document(
+pub fn hash_and_document(
     served: &[Served<'_>],
-    resources: &[Resource],
+    custom_resources: &[Resource],
     is_protobuf: bool,
 ) -> Vec<u8> {
     let kinds: Vec<&Served<'_>> = served.iter().collect();
-    let custom_documents = resources.iter().map(custom::document_of_one);
+    let custom_documents = custom_resources.iter().map(custom::resource_document);
     let documents = std::iter::once(document_of(&kinds)).chain(custom_documents);
-    let translated = parts::of(documents).map(translate);
+    let translated = parts::from_documents(documents).map(to_v2_part);
     let mut body = if is_protobuf {
         to_protobuf(translated)
     } else {
         to_json(translated).into_bytes()
     };
-    let hash = format!("{:016X}", fnv::hash(fnv::OFFSET, &body));
+    let hash = format!("{:016X}", fnv::hash(fnv::INITIAL_STATE, &body));
     body.splice(..0, hash.into_bytes());
     body
 }
 
-fn translate(mut part: Part) -> Part {
+/// Translates the paths and schemas of one v3 document to v2.
+fn to_v2_part(mut part: Part) -> Part {
     for item in part.paths.values_mut() {
-        *item = path_item(item.take());
+        *item = to_v2_path_item(item.take());
     }
     for schema in part.schemas.values_mut() {
         *schema = to_v2_schema(schema.take());
@@ -52,7 +53,8 @@ fn to_json(translated: impl Iterator<Item = Part>) -> String {
     format!(r#"{{"definitions":{{{schemas}}},"info":{info},"paths":{{{paths}}},"swagger":"2.0"}}"#)
 }
 
-/// Encodes each part as a document of its own. A decoder of protobuf merges messages that follow each other.
+/// Encodes each part as a document of its own. The client still sees one document, because protobuf decoders merge
+/// consecutive messages.
 fn to_protobuf(translated: impl Iterator<Item = Part>) -> Vec<u8> {
     let mut body = protobuf::encode(&json!({"swagger": "2.0", "info": info()}));
     for part in translated {
@@ -65,11 +67,11 @@ fn to_protobuf(translated: impl Iterator<Item = Part>) -> Vec<u8> {
     body
 }
 
-fn path_item(item: Value) -> Value {
+fn to_v2_path_item(item: Value) -> Value {
     let translate = |(name, value): (String, Value)| {
         let value = match name.as_str() {
-            "parameters" => parameters(value),
-            _ => operation(value),
+            "parameters" => to_v2_parameters(value),
+            _ => to_v2_operation(value),
         };
         (name, value)
     };
@@ -77,8 +79,8 @@ fn path_item(item: Value) -> Value {
 }
 
 /// Translates an operation to v2, where the request body is a parameter and its content types are listed in `consumes`.
-fn operation(mut operation: Value) -> Value {
-    let mut all_parameters = parameters(operation["parameters"].take());
+fn to_v2_operation(mut operation: Value) -> Value {
+    let mut all_parameters = to_v2_parameters(operation["parameters"].take());
     let mut translated = members(operation);
     if let Some(mut request) = translated.remove("requestBody") {
         let content_types = members(request["content"].take());
@@ -107,7 +109,8 @@ fn operation(mut operation: Value) -> Value {
     Value::Object(translated)
 }
 
-/// The schema of a body that has only one content type. Otherwise `None`, because v2 allows only one schema per body.
+/// The schema of a body. Returns `None` if the body has several content types, because v2 allows only one schema per
+/// body.
 fn single_schema(content: Map<String, Value>) -> Option<Value> {
     let mut types = content.into_values();
     let mut only_type = types.next().filter(|_| types.len() == 0)?;
@@ -115,18 +118,18 @@ fn single_schema(content: Map<String, Value>) -> Option<Value> {
 }
 
 /// Translates parameters to v2, where `type` is a field of the parameter itself and not of a nested `schema`.
-fn parameters(parameters: Value) -> Value {
+fn to_v2_parameters(parameters: Value) -> Value {
     let Value::Array(parameters) = parameters else {
         return json!([]);
     };
-    let flat = parameters.into_iter().map(|mut parameter| {
+    let flattened_parameters = parameters.into_iter().map(|mut parameter| {
         let schema = members(parameter["schema"].take());
         let mut parameter = members(parameter);
         parameter.remove("schema");
         parameter.extend(schema);
         Value::Object(parameter)
     });
-    flat.collect()
+    flattened_parameters.collect()
 }
 
 /// Translates a schema to v2, which has no `oneOf`, `anyOf` or `nullable`.
@@ -134,7 +137,7 @@ fn to_v2_schema(schema: Value) -> Value {
     let Value::Object(mut schema) = schema else {
         return schema;
     };
-    if let Some(reference) = reference(&schema) {
+    if let Some(reference) = v2_reference(&schema) {
         let mut translated = Map::from_iter([("$ref".to_owned(), reference.into())]);
         schema.retain(|name, _| name == "description" || name.starts_with("x-kubernetes-"));
         translated.extend(schema);
@@ -150,7 +153,8 @@ fn to_v2_schema(schema: Value) -> Value {
         schema.insert("type".into(), "string".into());
         schema.insert("format".into(), "int-or-string".into());
     } else if has_alternatives && !allows_unknown && !schema.contains_key("type") {
-        // This case covers quantities and ports. Clients of v2 also accept a number where a string is expected.
+        // Quantities and ports may be a number or a string. Clients of v2 also accept a number where a string is
+        // expected.
         schema.insert("type".into(), "string".into());
     }
     if allows_unknown || is_nullable {
@@ -187,8 +191,8 @@ fn to_v2_schema(schema: Value) -> Value {
     Value::Object(schema)
 }
 
-/// The definition to which a schema refers.
-fn reference(schema: &Map<String, Value>) -> Option<String> {
+/// If a v3 schema refers to another schema, returns that reference in the format of v2.
+fn v2_reference(schema: &Map<String, Value>) -> Option<String> {
     let target = schema.get("allOf")?.get(0)?.get("$ref")?.as_str()?;
     let name = target.strip_prefix("#/components/schemas/")?;
     Some(format!("#/definitions/{name}"))

@@ -6,11 +6,11 @@ use serde_json::json;
 use super::*;
 use crate::resource::schema;
 
-fn deployment(spec: Value) -> Value {
+fn deployment_with_pod_spec(spec: Value) -> Value {
     json!({"spec": {"template": {"spec": spec}}})
 }
 
-fn patched(
+fn apply_to_kind(
     api_version: &str,
     kind: &str,
     current: &Value,
@@ -21,17 +21,17 @@ fn patched(
 
 /// Patches a Deployment's pod spec.
 fn patched_pod_spec(current: Value, patch: Value) -> Result<Value, PatchError> {
-    let mut result = patched(
+    let mut result = apply_to_kind(
         "apps/v1",
         "Deployment",
-        &deployment(current),
-        &deployment(patch),
+        &deployment_with_pod_spec(current),
+        &deployment_with_pod_spec(patch),
     )?;
     Ok(result["spec"]["template"]["spec"].take())
 }
 
 #[test]
-fn set_image_patches_one_container() {
+fn kubectl_set_image_patches_one_container() {
     let current = json!({"containers": [
         {"name": "web", "image": "nginx:1", "ports": [{"containerPort": 80}]}, {"name": "side", "image": "s"}]});
     let patch = json!({"$setElementOrder/containers": [{"name": "web"}, {"name": "side"}],
@@ -44,19 +44,19 @@ fn set_image_patches_one_container() {
 #[test]
 fn patching_one_element_too_many_times_is_refused() {
     let current = json!({"containers": [{"name": "web", "image": "nginx:1"}]});
-    let image = json!({"name": "web", "image": "nginx:2"});
-    let patch = |times: usize| json!({"containers": vec![image.clone(); times]});
+    let container_patch = json!({"name": "web", "image": "nginx:2"});
+    let patch = |times: usize| json!({"containers": vec![container_patch.clone(); times]});
     assert!(patched_pod_spec(current.clone(), patch(PATCH_SAME_ELEMENT_MAX)).is_ok());
-    let refused = patched_pod_spec(current, patch(PATCH_SAME_ELEMENT_MAX + 1)).unwrap_err();
-    assert_eq!(refused.code(), 413);
+    let error = patched_pod_spec(current, patch(PATCH_SAME_ELEMENT_MAX + 1)).unwrap_err();
+    assert_eq!(error.code(), 413);
 }
 
 #[test]
-fn rollout_restart_annotates_a_template_without_metadata() {
+fn kubectl_rollout_restart_annotates_a_template_without_metadata() {
     let patch = json!({"spec": {"template": {"metadata": {"annotations": {
         "kubectl.kubernetes.io/restartedAt": "2026-01-02T03:04:05Z"}}}}});
     let current = json!({"spec": {"replicas": 1, "template": {"spec": {"containers": []}}}});
-    let result = patched("apps/v1", "Deployment", &current, &patch).unwrap();
+    let result = apply_to_kind("apps/v1", "Deployment", &current, &patch).unwrap();
     assert_eq!(
         result["spec"]["template"]["metadata"],
         patch["spec"]["template"]["metadata"]
@@ -66,7 +66,7 @@ fn rollout_restart_annotates_a_template_without_metadata() {
 
 #[test]
 fn cordon_sets_unschedulable_and_uncordon_removes_it() {
-    let cordoned = patched(
+    let cordoned = apply_to_kind(
         "v1",
         "Node",
         &json!({"spec": {}}),
@@ -74,7 +74,7 @@ fn cordon_sets_unschedulable_and_uncordon_removes_it() {
     )
     .unwrap();
     assert_eq!(cordoned, json!({"spec": {"unschedulable": true}}));
-    let uncordoned = patched(
+    let uncordoned = apply_to_kind(
         "v1",
         "Node",
         &cordoned,
@@ -87,7 +87,7 @@ fn cordon_sets_unschedulable_and_uncordon_removes_it() {
 fn taints_are_replaced_as_a_whole() {
     let current = json!({"spec": {"taints": [{"key": "a", "effect": "NoSchedule"}]}});
     let patch = json!({"spec": {"taints": [{"key": "b", "effect": "NoExecute"}]}});
-    assert_eq!(patched("v1", "Node", &current, &patch), Ok(patch));
+    assert_eq!(apply_to_kind("v1", "Node", &current, &patch), Ok(patch));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn labels_merge_and_nulls_delete() {
     let current = json!({"metadata": {"labels": {"a": "1", "b": "2"}}});
     let patch = json!({"metadata": {"labels": {"a": null, "c": "3"}, "annotations": null}});
     assert_eq!(
-        patched("v1", "Pod", &current, &patch),
+        apply_to_kind("v1", "Pod", &current, &patch),
         Ok(json!({"metadata": {"labels": {"b": "2", "c": "3"}}}))
     );
 }
@@ -104,7 +104,7 @@ fn labels_merge_and_nulls_delete() {
 fn nulls_in_new_objects_are_dropped() {
     let patch = json!({"metadata": {"labels": {"a": null, "b": "1"}, "creationTimestamp": null}});
     assert_eq!(
-        patched("v1", "Pod", &json!({}), &patch),
+        apply_to_kind("v1", "Pod", &json!({}), &patch),
         Ok(json!({"metadata": {"labels": {"b": "1"}}}))
     );
 }
@@ -174,13 +174,13 @@ fn retain_keys_removes_the_fields_of_the_old_strategy() {
     let patch = json!({"spec": {"strategy": {"$retainKeys": ["type"], "type": "Recreate"}}});
     let expected = json!({"spec": {"replicas": 1, "strategy": {"type": "Recreate"}}});
     assert_eq!(
-        patched("apps/v1", "Deployment", &current, &patch),
+        apply_to_kind("apps/v1", "Deployment", &current, &patch),
         Ok(expected)
     );
     let unlisted_key =
         json!({"spec": {"strategy": {"$retainKeys": ["type"], "rollingUpdate": {}}}});
     assert_eq!(
-        patched("apps/v1", "Deployment", &current, &unlisted_key)
+        apply_to_kind("apps/v1", "Deployment", &current, &unlisted_key)
             .unwrap_err()
             .code(),
         400
@@ -200,10 +200,10 @@ fn retain_keys_removes_the_old_source_of_a_volume() {
 fn finalizers_merge_and_are_deleted_by_value() {
     let current = json!({"metadata": {"finalizers": ["a", "b"]}});
     let patch = json!({"metadata": {"finalizers": ["b", "c"]}});
-    let result = patched("v1", "Pod", &current, &patch).unwrap();
+    let result = apply_to_kind("v1", "Pod", &current, &patch).unwrap();
     assert_eq!(result["metadata"]["finalizers"], json!(["a", "b", "c"]));
     let patch = json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["a"], "$setElementOrder/finalizers": ["c", "b"]}});
-    let result = patched("v1", "Pod", &result, &patch).unwrap();
+    let result = apply_to_kind("v1", "Pod", &result, &patch).unwrap();
     assert_eq!(result["metadata"]["finalizers"], json!(["c", "b"]));
 }
 
@@ -218,8 +218,8 @@ fn elements_that_the_client_does_not_know_keep_their_position() {
         [&["a", "b"], &["c"], &["a", "c", "b"], &["a", "c", "b"]],
         [&["a", "x"], &["c"], &["a", "c"], &["a", "c", "x"]],
     ];
-    for [live, patch, order, expected] in cases {
-        let current = json!({"containers": names(live)});
+    for [current_names, patch, order, expected] in cases {
+        let current = json!({"containers": names(current_names)});
         let patch =
             json!({"$setElementOrder/containers": names(order), "containers": names(patch)});
         assert_eq!(
@@ -246,8 +246,8 @@ fn elements_with_the_same_key_become_adjacent() {
         constraint("b", soft),
         constraint("a", soft),
     ]);
-    let patched = patched_pod_spec(current, list(&[constraint("c", hard)]));
-    assert_eq!(patched, Ok(expected));
+    let result = patched_pod_spec(current, list(&[constraint("c", hard)]));
+    assert_eq!(result, Ok(expected));
 }
 
 #[test]
@@ -257,27 +257,27 @@ fn a_patch_that_contradicts_its_element_order_is_refused() {
         json!({"name": "b"}),
         json!({"$patch": "replace"}),
     );
-    let patched = |containers: Value| {
+    let apply_containers = |containers: Value| {
         let patch = json!({"$setElementOrder/containers": [a, b], "containers": containers});
         patched_pod_spec(json!({"containers": []}), patch)
     };
     for containers in [json!([b, a]), json!([a, b, replace]), json!([a, a])] {
-        assert_eq!(patched(containers).unwrap_err().code(), 400);
+        assert_eq!(apply_containers(containers).unwrap_err().code(), 400);
     }
     for containers in [json!([replace]), json!([a, replace])] {
-        assert!(patched(containers).is_ok());
+        assert!(apply_containers(containers).is_ok());
     }
 }
 
 #[test]
-fn ports_merge_by_number_alone() {
+fn ports_are_matched_by_number_and_not_by_protocol() {
     let container = |ports: Value| json!({"containers": [{"name": "dns", "ports": ports}]});
-    let both =
+    let both_ports =
         json!([{"containerPort": 53, "protocol": "TCP"}, {"containerPort": 53, "protocol": "UDP"}]);
     // A new container keeps both ports. A later patch for the UDP port changes the first port with that number, even
     // though that is the TCP port.
-    let created = patched_pod_spec(json!({}), container(both.clone()));
-    assert_eq!(created, Ok(container(both.clone())));
+    let created = patched_pod_spec(json!({}), container(both_ports.clone()));
+    assert_eq!(created, Ok(container(both_ports.clone())));
     let merged = patched_pod_spec(
         created.unwrap(),
         container(json!([{"containerPort": 53, "protocol": "UDP", "name": "n"}])),
@@ -290,7 +290,7 @@ fn ports_merge_by_number_alone() {
 fn conditions_merge_by_type() {
     let current = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}, {"type": "Other", "status": "True"}]}});
     let patch = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-    let result = patched("v1", "Pod", &current, &patch).unwrap();
+    let result = apply_to_kind("v1", "Pod", &current, &patch).unwrap();
     assert_eq!(
         result["status"]["conditions"][0],
         json!({"type": "Ready", "status": "True"})
@@ -326,7 +326,7 @@ fn atomic_lists_are_replaced() {
 #[test]
 fn config_map_data_merges_key_by_key() {
     let current = json!({"data": {"a": "1", "b": "2"}});
-    let result = patched(
+    let result = apply_to_kind(
         "v1",
         "ConfigMap",
         &current,
@@ -338,7 +338,7 @@ fn config_map_data_merges_key_by_key() {
 #[test]
 fn a_patch_that_is_not_an_object_is_refused() {
     assert_eq!(
-        patched("v1", "Pod", &json!({}), &json!([]))
+        apply_to_kind("v1", "Pod", &json!({}), &json!([]))
             .unwrap_err()
             .code(),
         400
@@ -384,7 +384,7 @@ proptest! {
     fn a_patched_object_never_contains_directives(current in arbitrary_patch(), patch in arbitrary_patch()) {
         let current = without_directives(&json!({"metadata": current.clone(), "spec": current}));
         let patch = json!({"metadata": patch.clone(), "spec": patch});
-        if let Ok(result) = patched("v1", "Pod", &current, &patch) {
+        if let Ok(result) = apply_to_kind("v1", "Pod", &current, &patch) {
             let keys = ["\"$patch\":", "\"$retainKeys\":", "\"$setElementOrder/", "\"$deleteFrom"];
             let text = result.to_string();
             prop_assert!(keys.iter().all(|key| !text.contains(key)), "{}", text);
@@ -394,6 +394,6 @@ proptest! {
     #[test]
     fn an_empty_patch_changes_nothing(current in arbitrary_patch()) {
         let current = without_directives(&json!({"metadata": current.clone(), "spec": current}));
-        prop_assert_eq!(patched("v1", "Pod", &current, &json!({})), Ok(current));
+        prop_assert_eq!(apply_to_kind("v1", "Pod", &current, &json!({})), Ok(current));
     }
 }

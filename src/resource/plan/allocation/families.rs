@@ -5,61 +5,64 @@ use serde_json::{Value, json};
 use super::super::super::schema::json::set_default;
 use super::super::super::validate::Causes;
 
+/// The lists in a Service's spec that have one item for each IP family.
 const PER_FAMILY_FIELDS: [&str; 2] = ["clusterIPs", "ipFamilies"];
 const POLICY_PATH: &str = "spec.ipFamilyPolicy";
 
-/// Sets `ipFamilyPolicy` and `ipFamilies`. `configured` lists the families for which the cluster has an address range.
-/// The cluster's default family is first in that list.
+/// Sets `ipFamilyPolicy` and `ipFamilies`. `cluster_families` lists the families for which the cluster has an address
+/// range. The cluster's default family is first in that list.
 pub(super) fn set_families(
     spec: &mut Value,
-    before: Option<&Value>,
-    configured: &[&str],
+    old_spec: Option<&Value>,
+    cluster_families: &[&str],
     causes: &mut Causes,
 ) {
-    let is_unchanged = |before: &Value| {
+    let is_unchanged = |old_spec: &Value| {
         let fields = PER_FAMILY_FIELDS.iter().chain(&["ipFamilyPolicy"]);
-        !before["ipFamilies"].is_null() && fields.clone().all(|f| spec[*f] == before[*f])
+        !old_spec["ipFamilies"].is_null() && fields.clone().all(|f| spec[*f] == old_spec[*f])
     };
     // An existing Service keeps its families, even if the cluster's families have changed.
-    if before.is_some_and(is_unchanged) {
+    if old_spec.is_some_and(is_unchanged) {
         return;
     }
     let is_headless = spec["clusterIPs"][0] == "None";
     let has_selector = spec["selector"].as_object().is_some_and(|s| !s.is_empty());
     let allows_any_family = is_headless && !has_selector;
-    let policy = if allows_any_family {
+    let default_policy = if allows_any_family {
         "RequireDualStack"
     } else {
         "SingleStack"
     };
-    set_default(spec, "ipFamilyPolicy", policy);
+    set_default(spec, "ipFamilyPolicy", default_policy);
     let is_single_stack = spec["ipFamilyPolicy"] == "SingleStack";
     if is_single_stack {
-        drop_second_family(spec, before, causes);
+        drop_second_family(spec, old_spec, causes);
     }
-    infer_families(spec, configured, causes);
+    infer_families(spec, cluster_families, causes);
     if !causes.is_empty() {
         return;
     }
     // A headless Service without a selector may use any family, because a user writes its endpoints.
     if !allows_any_family {
-        check_configured(spec, configured, causes);
+        check_cluster_supports_families(spec, cluster_families, causes);
     }
     let mut families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();
     if families.is_empty() {
-        families.extend(configured.first().map(|family| json!(family)));
+        families.extend(cluster_families.first().map(|family| json!(family)));
     }
-    if !is_single_stack && families.len() == 1 && (allows_any_family || configured.len() == 2) {
+    if !is_single_stack && families.len() == 1 && (allows_any_family || cluster_families.len() == 2)
+    {
         let is_ipv4 = families[0] == "IPv4";
         families.push(json!(if is_ipv4 { "IPv6" } else { "IPv4" }));
     }
     spec["ipFamilies"] = families.into();
 }
 
-/// Releases the second family of a Service that becomes single-stack.
-fn drop_second_family(spec: &mut Value, before: Option<&Value>, causes: &mut Causes) {
+/// Removes the second address and family of a Service that becomes single-stack. If the client itself has set two
+/// addresses or families in this write, adds an error instead.
+fn drop_second_family(spec: &mut Value, old_spec: Option<&Value>, causes: &mut Causes) {
     for list in PER_FAMILY_FIELDS {
-        let is_unchanged = before.is_some_and(|before| before[list] == spec[list]);
+        let is_unchanged = old_spec.is_some_and(|old_spec| old_spec[list] == spec[list]);
         let Some(items) = spec
             .get_mut(list)
             .and_then(Value::as_array_mut)
@@ -79,7 +82,7 @@ fn drop_second_family(spec: &mut Value, before: Option<&Value>, causes: &mut Cau
 }
 
 /// Completes `ipFamilies` with the family of each address that the client put in `clusterIPs`.
-fn infer_families(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
+fn infer_families(spec: &mut Value, cluster_families: &[&str], causes: &mut Causes) {
     let addresses = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
     let mut families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();
     for (index, address) in addresses.iter().enumerate().skip(families.len()) {
@@ -92,7 +95,7 @@ fn infer_families(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
         } else {
             "IPv4"
         };
-        if configured.contains(&family) {
+        if cluster_families.contains(&family) {
             families.push(json!(family));
         } else {
             let path = format!("spec.clusterIPs[{index}]");
@@ -105,14 +108,17 @@ fn infer_families(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
     }
 }
 
-fn check_configured(spec: &Value, configured: &[&str], causes: &mut Causes) {
-    if spec["ipFamilyPolicy"] == "RequireDualStack" && configured.len() < 2 {
+fn check_cluster_supports_families(spec: &Value, cluster_families: &[&str], causes: &mut Causes) {
+    if spec["ipFamilyPolicy"] == "RequireDualStack" && cluster_families.len() < 2 {
         let detail = "this cluster is not configured for dual-stack services";
         causes.invalid(POLICY_PATH, &spec["ipFamilyPolicy"], detail);
     }
     let families = spec["ipFamilies"].as_array().into_iter().flatten();
     for (index, family) in families.enumerate() {
-        if !configured.iter().any(|known| family == known) {
+        if !cluster_families
+            .iter()
+            .any(|cluster_family| family == cluster_family)
+        {
             let path = format!("spec.ipFamilies[{index}]");
             causes.invalid(path, family, "not configured on this cluster");
         }

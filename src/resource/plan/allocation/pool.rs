@@ -8,20 +8,21 @@ use rand::RngCore;
 use serde_json::Value;
 
 use super::super::super::ip_range::Range;
-use super::super::super::validate::service::family;
+use super::super::super::validate::service::family_of;
 use super::{address_key, port_key};
 use crate::store::View;
 
-/// The range of a cluster that has no ServiceCIDR yet, the same as in k3s.
+/// The range of Service addresses in a cluster that has no ServiceCIDR yet. k3s uses the same range.
 pub const SERVICE_RANGE: &str = "10.43.0.0/16";
 /// The key prefix of ServiceCIDRs.
 const CIDR_PREFIX: &str = "servicecidrs.networking.k8s.io//";
 /// The ServiceCIDR that every cluster has. Its first range decides which family Services get by default.
 const DEFAULT_CIDR_KEY: &str = "servicecidrs.networking.k8s.io//kubernetes";
-/// Node ports, the same as in Kubernetes.
-const PORTS: ops::Range<u64> = 30_000..32_768;
-/// The number of ports at the start of [`PORTS`] that are kept for explicit requests, as long as other ports are free.
-const PORTS_RESERVED: u64 = 86;
+/// The range of node ports. Kubernetes uses the same range.
+const NODE_PORT_RANGE: ops::Range<u64> = 30_000..32_768;
+/// The number of ports at the start of [`NODE_PORT_RANGE`] that are reserved for Services that request a specific port.
+/// They are allocated automatically only if no other port is free.
+const RESERVED_PORT_COUNT: u64 = 86;
 
 /// The number of random attempts to find a free value. If a range is half full, the chance that all attempts fail is
 /// one in four billion.
@@ -35,22 +36,22 @@ const HOST_BITS_MAX: u32 = 32;
 /// Methods for allocating Service addresses from a range.
 impl Range {
     pub(super) fn family(&self) -> &'static str {
-        family(self.first)
+        family_of(self.first)
     }
 
     /// The addresses that a Service may have, as offsets from the network's own address. The last address of an IPv4
-    /// network is the broadcast address.
-    fn usable(&self) -> ops::Range<u64> {
+    /// network is excluded, because it is the broadcast address.
+    fn usable_offsets(&self) -> ops::Range<u64> {
         let size = 1_u64 << self.host_bits.min(HOST_BITS_MAX);
-        let last = if self.first.is_ipv4() { size - 1 } else { size };
-        1..last.max(1)
+        let end = if self.first.is_ipv4() { size - 1 } else { size };
+        1..end.max(1)
     }
 
     fn is_usable(&self, address: IpAddr) -> bool {
         let offset = self
             .distance(address)
             .and_then(|offset| u64::try_from(offset).ok());
-        offset.is_some_and(|offset| self.usable().contains(&offset))
+        offset.is_some_and(|offset| self.usable_offsets().contains(&offset))
     }
 }
 
@@ -61,12 +62,12 @@ pub fn first_service_address(range: Option<&str>) -> Option<IpAddr> {
 
 /// The ranges of all ServiceCIDRs. The ranges of the ServiceCIDR named `kubernetes` come first.
 pub(super) fn ranges(view: &View) -> Vec<Range> {
-    let main = view.get(DEFAULT_CIDR_KEY).into_iter();
-    let others = view
+    let default_cidr = view.get(DEFAULT_CIDR_KEY).into_iter();
+    let other_cidrs = view
         .range(CIDR_PREFIX)
         .filter(|(key, _)| *key != DEFAULT_CIDR_KEY);
     let mut ranges = Vec::new();
-    for record in main.chain(others.map(|(_, record)| record)) {
+    for record in default_cidr.chain(other_cidrs.map(|(_, record)| record)) {
         let object: Value = serde_json::from_slice(&record.value).unwrap_or_default();
         if object["metadata"]["deletionTimestamp"].is_null() {
             let texts = object["spec"]["cidrs"].as_array().into_iter().flatten();
@@ -129,11 +130,11 @@ impl<'a> Pool<'a> {
 
     /// Claims a node port that the client requested. Returns the error message if that is not possible.
     pub(super) fn claim_port(&mut self, port: i64) -> Option<String> {
-        if !u64::try_from(port).is_ok_and(|port| PORTS.contains(&port)) {
+        if !u64::try_from(port).is_ok_and(|port| NODE_PORT_RANGE.contains(&port)) {
             return Some(format!(
                 "provided port is not in the valid range. The range of valid ports is {}-{}",
-                PORTS.start,
-                PORTS.end - 1
+                NODE_PORT_RANGE.start,
+                NODE_PORT_RANGE.end - 1
             ));
         }
         self.claim(port_key(port), "provided port is already allocated")
@@ -152,13 +153,13 @@ impl<'a> Pool<'a> {
     /// Claims a free address. The start of the range is used last, because users tend to pick those addresses
     /// themselves.
     pub(super) fn allocate_address(&mut self, range: &Range) -> Option<IpAddr> {
-        let usable = range.usable();
+        let usable_offsets = range.usable_offsets();
         // As in Kubernetes, the reserved start is 1/16 of the range, but at least 16 and at most 256 addresses.
-        let reserved = match usable.end {
+        let reserved_count = match usable_offsets.end {
             ..=16 => 0,
             end => (end / 16).clamp(16, 256),
         };
-        let offset = self.allocate_number(usable, reserved, |offset| {
+        let offset = self.allocate_number(usable_offsets, reserved_count, |offset| {
             address_key(range.at(offset.into()))
         });
         offset.map(|offset| range.at(offset.into()))
@@ -166,30 +167,37 @@ impl<'a> Pool<'a> {
 
     /// Claims a free node port.
     pub(super) fn allocate_port(&mut self) -> Option<i64> {
-        let port = self.allocate_number(PORTS, PORTS_RESERVED, |port| port_key(port as i64))?;
+        let port = self.allocate_number(NODE_PORT_RANGE, RESERVED_PORT_COUNT, |port| {
+            port_key(port as i64)
+        })?;
         Some(port as i64)
     }
 
-    /// Claims a free number from `all`. The first `reserved` numbers are used only if no other is free.
+    /// Claims a free number from `range_to_search`. The first `reserved_count` numbers are used only if no other number
+    /// is free.
     fn allocate_number(
         &mut self,
-        all: ops::Range<u64>,
-        reserved: u64,
-        key: impl Fn(u64) -> String,
+        range_to_search: ops::Range<u64>,
+        reserved_count: u64,
+        key_of: impl Fn(u64) -> String,
     ) -> Option<u64> {
-        let reserved_end = (all.start + reserved).min(all.end);
-        for part in [reserved_end..all.end, all.start..reserved_end] {
+        let reserved_end = (range_to_search.start + reserved_count).min(range_to_search.end);
+        for part in [
+            reserved_end..range_to_search.end,
+            range_to_search.start..reserved_end,
+        ] {
             let count = part.end - part.start;
             if count == 0 {
                 continue;
             }
-            let mut draw = || self.entropy.next_u64() % count;
-            let random_offsets: Vec<u64> = (0..RANDOM_TRIES_MAX).map(|_| draw()).collect();
-            let from = draw();
-            let sequential = (0..count.min(SEQUENTIAL_TRIES_MAX)).map(|step| (from + step) % count);
+            let mut random_offset = || self.entropy.next_u64() % count;
+            let random_offsets: Vec<u64> = (0..RANDOM_TRIES_MAX).map(|_| random_offset()).collect();
+            let start_offset = random_offset();
+            let sequential =
+                (0..count.min(SEQUENTIAL_TRIES_MAX)).map(|step| (start_offset + step) % count);
             let candidates = random_offsets.into_iter().chain(sequential);
             for number in candidates.map(|offset| part.start + offset) {
-                let key = key(number);
+                let key = key_of(number);
                 if !self.claimed.contains(&key) && self.view.get(&key).is_none() {
                     self.claimed.insert(key);
                     return Some(number);
@@ -211,16 +219,16 @@ mod tests {
     fn a_range_excludes_the_network_and_broadcast_addresses() {
         let range = Range::parse("10.43.7.9/29").unwrap();
         assert_eq!(range.at(1).to_string(), "10.43.7.9");
-        assert_eq!(range.usable(), 1..7);
+        assert_eq!(range.usable_offsets(), 1..7);
         let is_usable = |text: &str| range.is_usable(text.parse().unwrap());
         assert!(is_usable("10.43.7.9") && is_usable("10.43.7.14"));
-        for outside in ["10.43.7.8", "10.43.7.15", "10.43.7.7", "::10.43.7.9"] {
-            assert!(!is_usable(outside), "{outside}");
+        for unusable_address in ["10.43.7.8", "10.43.7.15", "10.43.7.7", "::10.43.7.9"] {
+            assert!(!is_usable(unusable_address), "{unusable_address}");
         }
         let range = Range::parse("fd00::/112").unwrap();
-        assert_eq!(range.usable(), 1..65_536);
+        assert_eq!(range.usable_offsets(), 1..65_536);
         assert!(range.is_usable("fd00::ffff".parse().unwrap()));
-        assert_eq!(Range::parse("::/0").unwrap().usable().end, 1 << 32);
+        assert_eq!(Range::parse("::/0").unwrap().usable_offsets().end, 1 << 32);
         for invalid in ["10.43.0.0", "10.43.0.0/33", "a/8"] {
             assert_eq!(Range::parse(invalid), None, "{invalid}");
         }
@@ -235,11 +243,12 @@ mod tests {
         let allocated: Vec<IpAddr> = std::iter::from_fn(|| pool.allocate_address(&range)).collect();
         assert_eq!(allocated.len(), 254);
         assert_eq!(allocated.iter().collect::<BTreeSet<_>>().len(), 254);
-        let first_low_index = allocated
+        // The lowest 16 of the 254 addresses are reserved.
+        let first_reserved_index = allocated
             .iter()
             .position(|address| range.at(16) >= *address);
         assert!(
-            first_low_index.unwrap() >= 238,
+            first_reserved_index.unwrap() >= 254 - 16,
             "the lowest addresses must be allocated last"
         );
     }

@@ -1,5 +1,5 @@
-//! Tests the effect of LimitRanges and ResourceQuotas on writes. Some tests, such as `limitrange_defaults`, are named
-//! after the row of `tests/conformance.tsv` that they cover.
+//! Tests the effect of LimitRanges, ResourceQuotas and PodSecurity levels on writes. Some tests, such as
+//! `limitrange_defaults`, are named after the row of `tests/conformance.tsv` that they cover.
 
 use super::*;
 
@@ -20,7 +20,8 @@ fn quota_usage(cluster: &Cluster, name: &str) -> Value {
     cluster.get("resourcequotas", name).unwrap()["status"]["used"].clone()
 }
 
-fn refusal(cluster: &mut Cluster, plural: &str, object: Value) -> String {
+/// Tries to create the object, checks that the answer is `403 Forbidden`, and returns the error message.
+fn forbidden_message(cluster: &mut Cluster, plural: &str, object: Value) -> String {
     let status = cluster.send(&post(plural, object)).unwrap_err();
     assert_eq!(
         (status.code, status.reason.as_str()),
@@ -30,6 +31,7 @@ fn refusal(cluster: &mut Cluster, plural: &str, object: Value) -> String {
     status.message
 }
 
+/// A LimitRange gives containers default resources, and refuses containers outside its minimum and maximum.
 #[test]
 fn limitrange_defaults() {
     let mut cluster = Cluster::new();
@@ -47,18 +49,20 @@ fn limitrange_defaults() {
     );
     assert_eq!(created["status"]["qosClass"], "Burstable");
     assert_eq!(
-        refusal(&mut cluster, "pods", pod_with_cpu("small", "10m")),
+        forbidden_message(&mut cluster, "pods", pod_with_cpu("small", "10m")),
         "pods \"small\" is forbidden: minimum cpu usage per Container is 50m, but request is 10m"
     );
     let mut large = pod("large");
     large["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "600m"}});
-    let why = refusal(&mut cluster, "pods", large);
+    let why = forbidden_message(&mut cluster, "pods", large);
     assert!(
         why.contains("[maximum cpu") || why.ends_with("but limit is 600m"),
         "{why}"
     );
-    let lower = json!({"spec": {"limits": [{"type": "Container", "min": {"cpu": "5m"}}]}});
-    cluster.send(&merge("limitranges", "l", lower)).unwrap();
+    let lower_minimum = json!({"spec": {"limits": [{"type": "Container", "min": {"cpu": "5m"}}]}});
+    cluster
+        .send(&merge("limitranges", "l", lower_minimum))
+        .unwrap();
     cluster.create("pods", pod_with_cpu("small", "10m"));
 }
 
@@ -77,19 +81,19 @@ fn a_pod_must_fit_into_the_quota() {
         json!({"pods": "2", "requests.cpu": "600m"})
     );
     assert_eq!(
-        refusal(&mut cluster, "pods", pod_with_cpu("b", "500m")),
+        forbidden_message(&mut cluster, "pods", pod_with_cpu("b", "500m")),
         "pods \"b\" is forbidden: exceeded quota: q, requested: requests.cpu=500m, used: requests.cpu=600m, limited: \
          requests.cpu=1"
     );
     assert_eq!(
-        refusal(&mut cluster, "pods", pod("c")),
+        forbidden_message(&mut cluster, "pods", pod("c")),
         "pods \"c\" is forbidden: failed quota: q: must specify requests.cpu for: c"
     );
     let mut request = post("pods", pod_with_cpu("dry", "400m"));
     request.options.dry_run = true;
     cluster.send(&request).unwrap();
     cluster.create("pods", pod_with_cpu("d", "400m"));
-    let why = refusal(&mut cluster, "pods", pod_with_cpu("e", "0"));
+    let why = forbidden_message(&mut cluster, "pods", pod_with_cpu("e", "0"));
     assert!(
         why.ends_with("requested: pods=1, used: pods=3, limited: pods=3"),
         "{why}"
@@ -138,7 +142,7 @@ fn a_quota_counts_the_objects_of_each_kind() {
     ] {
         let object = |name: &str| match plural {
             "replicasets" | "replicationcontrollers" => workloads::object(plural, name),
-            _ if is_storage(plural) => {
+            _ if is_storage_kind(plural) => {
                 let mut claim = storage_object(plural);
                 claim["metadata"] = json!({"name": name});
                 claim
@@ -146,7 +150,7 @@ fn a_quota_counts_the_objects_of_each_kind() {
             _ => json!({"metadata": {"name": name}}),
         };
         cluster.create(plural, object("a"));
-        let why = refusal(&mut cluster, plural, object("b"));
+        let why = forbidden_message(&mut cluster, plural, object("b"));
         assert!(
             why.contains("exceeded quota: q") && why.contains("=1, used: "),
             "{why}"
@@ -155,6 +159,7 @@ fn a_quota_counts_the_objects_of_each_kind() {
     assert_eq!(quota_usage(&cluster, "q")["requests.storage"], "1");
 }
 
+/// A quota with a scope counts only the pods in that scope. Here each of the four scopes matches one of two pods.
 #[test]
 fn quota_scope_besteffort_and_quota_scope_terminating() {
     let mut cluster = Cluster::new();
@@ -186,9 +191,12 @@ fn quota_scope_besteffort_and_quota_scope_terminating() {
 #[test]
 fn two_writes_cannot_both_use_the_rest_of_a_quota() {
     let mut cluster = Cluster::new();
-    let early = cluster.plan(&post("pods", pod("early"))).unwrap();
+    let outdated_plan = cluster.plan(&post("pods", pod("early"))).unwrap();
     create_quota(&mut cluster, "q", json!({"hard": {"pods": "1"}}));
-    assert!(matches!(cluster.commit(&early), Outcome::Conflict { .. }));
+    assert!(matches!(
+        cluster.commit(&outdated_plan),
+        Outcome::Conflict { .. }
+    ));
     let plans = ["a", "b"].map(|name| cluster.plan(&post("pods", pod(name))).unwrap());
     assert!(matches!(
         cluster.commit(&plans[0]),
@@ -198,31 +206,40 @@ fn two_writes_cannot_both_use_the_rest_of_a_quota() {
         cluster.commit(&plans[1]),
         Outcome::Conflict { .. }
     ));
-    refusal(&mut cluster, "pods", pod("b"));
-    let early = cluster
+    forbidden_message(&mut cluster, "pods", pod("b"));
+    let outdated_plan = cluster
         .plan(&post("configmaps", json!({"metadata": {"name": "m"}})))
         .unwrap();
     let patch = json!({"spec": {"hard": {"configmaps": "1"}}});
     cluster.send(&merge("resourcequotas", "q", patch)).unwrap();
-    assert!(matches!(cluster.commit(&early), Outcome::Conflict { .. }));
+    assert!(matches!(
+        cluster.commit(&outdated_plan),
+        Outcome::Conflict { .. }
+    ));
 }
 
 #[test]
-fn only_writes_that_a_quota_counts_are_serialized() {
+fn a_write_is_charged_to_its_namespace_only_if_a_quota_counts_it() {
     let mut cluster = Cluster::new();
-    let (create_map, create_pod) = (post("configmaps", json!({})), post("pods", pod("a")));
-    let charged = |cluster: &Cluster, request: &Request| {
+    let (create_config_map, create_pod) = (post("configmaps", json!({})), post("pods", pod("a")));
+    let charged_namespace = |cluster: &Cluster, request: &Request| {
         super::super::charged_namespace(&cluster.store.view(), request).map(str::to_owned)
     };
-    assert_eq!(charged(&cluster, &create_pod), None);
+    assert_eq!(charged_namespace(&cluster, &create_pod), None);
     create_quota(&mut cluster, "q", json!({"hard": {"requests.cpu": "1"}}));
-    assert_eq!(charged(&cluster, &create_pod).as_deref(), Some("default"));
-    assert_eq!(charged(&cluster, &create_map), None);
-    assert_eq!(charged(&cluster, &merge("pods", "a", json!({}))), None);
+    assert_eq!(
+        charged_namespace(&cluster, &create_pod).as_deref(),
+        Some("default")
+    );
+    assert_eq!(charged_namespace(&cluster, &create_config_map), None);
+    assert_eq!(
+        charged_namespace(&cluster, &merge("pods", "a", json!({}))),
+        None
+    );
 }
 
 #[test]
-fn a_pod_cannot_get_the_clouds_metadata_service_after_it_was_admitted() {
+fn an_update_cannot_give_a_baseline_pod_access_to_the_cloud_metadata_service() {
     let mut cluster = Cluster::new();
     cluster.pod_security = PodSecurity::Baseline;
     cluster.create("pods", pod("a"));
@@ -252,7 +269,7 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     cluster.pod_security = PodSecurity::Baseline;
     host_pod["metadata"]["name"] = json!("second");
     assert_eq!(
-        refusal(&mut cluster, "pods", host_pod.clone()),
+        forbidden_message(&mut cluster, "pods", host_pod.clone()),
         "pods \"second\" is forbidden: violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true); to allow \
          it: kubectl label --overwrite namespace default pod-security.kubernetes.io/enforce=privileged"
     );
@@ -270,7 +287,7 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
         reply.unwrap().warnings.is_empty(),
         "an unchanged template should give no warning"
     );
-    let label = |level: &str| {
+    let set_level = |level: &str| {
         let labels = json!({"pod-security.kubernetes.io/enforce": level});
         merge(
             "namespaces",
@@ -278,16 +295,16 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
             json!({"metadata": {"labels": labels}}),
         )
     };
-    cluster.send(&label("privileged")).unwrap();
+    cluster.send(&set_level("privileged")).unwrap();
     cluster.create("pods", host_pod);
-    let warnings = cluster.send(&label("restricted")).unwrap().warnings;
+    let warnings = cluster.send(&set_level("restricted")).unwrap().warnings;
     assert!(
         warnings[0].starts_with("existing pods in namespace \"default\" violate"),
         "{warnings:?}"
     );
-    let why = refusal(&mut cluster, "pods", pod("plain"));
+    let why = forbidden_message(&mut cluster, "pods", pod("plain"));
     assert!(why.ends_with("enforce=baseline"), "{why}");
-    let status = cluster.send(&label("none")).unwrap_err();
+    let status = cluster.send(&set_level("none")).unwrap_err();
     assert_eq!(status.code, 422, "{status}");
 }
 

@@ -11,9 +11,9 @@ fn a_created_object_gets_metadata_and_defaults_and_is_returned_as_stored() {
         "spec": deployment("web")["spec"],
         "status": {"replicas": 7},
     });
-    let answer = cluster.create("deployments", sent);
-    assert_eq!(Some(&answer), cluster.get("deployments", "web").as_ref());
-    let metadata = &answer["metadata"];
+    let created = cluster.create("deployments", sent);
+    assert_eq!(Some(&created), cluster.get("deployments", "web").as_ref());
+    let metadata = &created["metadata"];
     assert_eq!(metadata["creationTimestamp"], "2026-01-02T03:04:05Z");
     assert_eq!(metadata["namespace"], "default");
     assert_eq!(metadata["generation"], 1);
@@ -21,28 +21,28 @@ fn a_created_object_gets_metadata_and_defaults_and_is_returned_as_stored() {
     assert_eq!(metadata["uid"].as_str().unwrap().len(), 36);
     assert!(metadata.get("managedFields").is_none());
     assert_eq!(
-        (&answer["apiVersion"], &answer["kind"]),
+        (&created["apiVersion"], &created["kind"]),
         (&json!("apps/v1"), &json!("Deployment"))
     );
-    assert_eq!(answer["spec"]["replicas"], 1);
-    assert_eq!(answer["status"], json!({}));
+    assert_eq!(created["spec"]["replicas"], 1);
+    assert_eq!(created["status"], json!({}));
 }
 
 #[test]
 fn the_typed_cache_can_read_created_objects_of_each_kind() {
     let mut cluster = Cluster::new();
-    let named = json!({"metadata": {"name": "x"}});
+    let minimal_object = json!({"metadata": {"name": "x"}});
     let mut replica_set = deployment("x");
     replica_set["spec"]["replicas"] = json!(2);
     for (plural, object) in [
-        ("nodes", named.clone()),
+        ("nodes", minimal_object.clone()),
         ("pods", pod("x")),
-        ("configmaps", named.clone()),
+        ("configmaps", minimal_object.clone()),
         (
             "secrets",
             json!({"metadata": {"name": "x"}, "stringData": {"a": "b"}}),
         ),
-        ("serviceaccounts", named.clone()),
+        ("serviceaccounts", minimal_object.clone()),
         ("replicasets", replica_set),
         ("deployments", deployment("x")),
         (
@@ -74,7 +74,8 @@ fn a_name_is_generated_again_if_it_is_taken() {
     assert_ne!(second["metadata"]["name"], name);
 }
 
-/// Checks that each object is refused with this code and message, and that nothing is stored.
+/// Checks that each object is refused and that nothing is stored. A row of `table` has the plural name of the kind, the
+/// object, the expected HTTP code, and a part of the expected message.
 fn assert_refused(cluster: &mut Cluster, table: &[(&str, Value, u16, &str)]) {
     for (plural, object, code, message) in table {
         let mut request = post(plural, object.clone());
@@ -89,40 +90,40 @@ fn assert_refused(cluster: &mut Cluster, table: &[(&str, Value, u16, &str)]) {
 
 #[test]
 fn malformed_object_is_400() {
-    let mut unknown = pod("p");
-    unknown["spec"]["foo"] = json!(1);
-    let strict = "Pod in version \"v1\" cannot be handled as a Pod: strict decoding error: unknown field \"spec.foo\"";
-    let mut wrong = pod("p");
-    wrong["spec"]["containers"] = json!("none");
-    let maps = "configmaps";
+    let mut with_unknown_field = pod("p");
+    with_unknown_field["spec"]["foo"] = json!(1);
+    let unknown_field_error = "Pod in version \"v1\" cannot be handled as a Pod: strict decoding error: unknown field \"spec.foo\"";
+    let mut with_wrong_type = pod("p");
+    with_wrong_type["spec"]["containers"] = json!("none");
+    let config_maps = "configmaps";
     let table = [
-        (maps, json!([]), 400, "must be a JSON object"),
+        (config_maps, json!([]), 400, "must be a JSON object"),
         (
-            maps,
+            config_maps,
             json!({"kind": "Pod"}),
             400,
             "does not match the expected v1, ConfigMap",
         ),
         (
-            maps,
+            config_maps,
             json!({"apiVersion": "v2"}),
             400,
             "does not match the expected",
         ),
         (
-            maps,
+            config_maps,
             json!({"metadata": {"name": "a", "resourceVersion": "1"}}),
             400,
             "resourceVersion should not be set",
         ),
         (
-            maps,
+            config_maps,
             json!({"metadata": {"name": "a", "namespace": "b"}}),
             400,
             "does not match the namespace sent",
         ),
-        ("pods", unknown, 400, strict),
-        ("pods", wrong, 400, "cannot unmarshal string into"),
+        ("pods", with_unknown_field, 400, unknown_field_error),
+        ("pods", with_wrong_type, 400, "cannot unmarshal string into"),
     ];
     assert_refused(&mut Cluster::new(), &table);
 }
@@ -132,8 +133,8 @@ fn an_invalid_object_gives_422_and_a_taken_name_gives_409() {
     let mut cluster = Cluster::new();
     let taken = json!({"metadata": {"name": "taken"}});
     cluster.create("configmaps", taken.clone());
-    let nameless = "ConfigMap \"\" is invalid: metadata.name: Required value: name or generateName is required";
-    let named = |name: &str| json!({"metadata": {"name": name}});
+    let missing_name_error = "ConfigMap \"\" is invalid: metadata.name: Required value: name or generateName is required";
+    let with_name = |name: &str| json!({"metadata": {"name": name}});
     let table = [
         (
             "configmaps",
@@ -141,22 +142,22 @@ fn an_invalid_object_gives_422_and_a_taken_name_gives_409() {
             409,
             "configmaps \"taken\" already exists",
         ),
-        ("configmaps", json!({}), 422, nameless),
+        ("configmaps", json!({}), 422, missing_name_error),
         (
             "configmaps",
-            named("A"),
+            with_name("A"),
             422,
             "a lowercase RFC 1123 subdomain must consist of",
         ),
         (
             "namespaces",
-            named("a.b"),
+            with_name("a.b"),
             422,
             "a lowercase RFC 1123 label must consist of",
         ),
         (
             "pods",
-            named("p"),
+            with_name("p"),
             422,
             "Pod \"p\" is invalid: spec.containers: Required value",
         ),
@@ -167,7 +168,10 @@ fn an_invalid_object_gives_422_and_a_taken_name_gives_409() {
 #[test]
 fn unknown_fields_are_dropped_and_cause_warnings_unless_ignored() {
     let mut cluster = Cluster::new();
-    for (name, validation, warnings) in [("a", "", 1), ("b", "Warn", 1), ("c", "Ignore", 0)] {
+    // Each object has two unknown fields.
+    for (name, validation, warnings_per_field) in
+        [("a", "", 1), ("b", "Warn", 1), ("c", "Ignore", 0)]
+    {
         let mut request = post(
             "configmaps",
             json!({"metadata": {"name": name, "colour": "red"}, "extra": {}}),
@@ -176,7 +180,7 @@ fn unknown_fields_are_dropped_and_cause_warnings_unless_ignored() {
         let reply = cluster.send(&request).unwrap();
         assert_eq!(
             reply.warnings.len(),
-            warnings * 2,
+            warnings_per_field * 2,
             "{validation}: {:?}",
             reply.warnings
         );
@@ -244,9 +248,11 @@ fn a_pod_is_refused_until_its_service_account_exists() {
         refused.message,
         "pods \"p\" is forbidden: error looking up service account default/robot: serviceaccount \"robot\" not found"
     );
-    let mut template = deployment("d");
-    template["spec"]["template"]["spec"]["serviceAccountName"] = json!("robot");
-    let reply = cluster.send(&post("deployments", template)).unwrap();
+    let mut robot_deployment = deployment("d");
+    robot_deployment["spec"]["template"]["spec"]["serviceAccountName"] = json!("robot");
+    let reply = cluster
+        .send(&post("deployments", robot_deployment))
+        .unwrap();
     assert_eq!(
         reply.warnings,
         [
@@ -258,7 +264,7 @@ fn a_pod_is_refused_until_its_service_account_exists() {
 }
 
 #[test]
-fn objects_of_other_client_libraries_are_normalised() {
+fn nulls_numeric_quantities_and_time_zones_are_normalised() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
     object["metadata"]["labels"] = json!({"a": null, "b": "c"});
@@ -344,7 +350,7 @@ fn a_pod_starts_pending_and_a_node_keeps_its_status() {
 }
 
 #[test]
-fn too_large_object_is_refused_before_its_validation() {
+fn an_oversized_object_is_refused_before_it_is_validated() {
     let mut cluster = Cluster::new();
     let labels: serde_json::Map<String, Value> = (0..200_000)
         .map(|n| (format!("-{n}"), json!("-")))
@@ -373,19 +379,19 @@ fn an_object_has_a_size_limit() {
 fn paths_and_verbs_that_are_not_served_are_refused() {
     let mut cluster = Cluster::new();
     let object = json!({"metadata": {"name": "a"}});
-    let mut unknown = post("pods", object.clone());
-    unknown.resource.plural = "podlings".to_owned();
+    let mut unknown_resource = post("pods", object.clone());
+    unknown_resource.resource.plural = "podlings".to_owned();
     assert_eq!(
         cluster
-            .send(&unknown)
+            .send(&unknown_resource)
             .expect_err("the resource does not exist")
             .code,
         404
     );
-    let sub = request("pods", Some("p/colour"), Verb::Create(object.clone()));
+    let unknown_subresource = request("pods", Some("p/colour"), Verb::Create(object.clone()));
     assert_eq!(
         cluster
-            .send(&sub)
+            .send(&unknown_subresource)
             .expect_err("the subresource does not exist")
             .code,
         404
@@ -427,19 +433,21 @@ fn the_same_seed_and_time_give_the_same_bytes() {
     assert_eq!(run(), run());
 }
 
-/// Request bodies recorded from kubectl 1.33. The start of `fixtures.txt` describes the format.
-const RECORDED: &str = include_str!("../../schema/protobuf/fixtures.txt");
+/// Request bodies recorded from kubectl 1.33. Each fixture has three lines: the command, the protobuf body in hex, and
+/// the same object as JSON.
+const KUBECTL_FIXTURES: &str = include_str!("../../schema/protobuf/fixtures.txt");
 
 #[test]
 fn objects_of_kubectl_create_pass_strict_validation() {
     let mut cluster = Cluster::new();
-    let lines = RECORDED
+    let lines = KUBECTL_FIXTURES
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = lines.collect();
     let mut accepted = std::collections::BTreeSet::new();
-    for recorded in lines.chunks_exact(3) {
-        let object: Value = serde_json::from_str(recorded[2]).unwrap();
+    for fixture in lines.chunks_exact(3) {
+        let (command, body_hex, object_json) = (fixture[0], fixture[1], fixture[2]);
+        let object: Value = serde_json::from_str(object_json).unwrap();
         let text = |field: &str| object[field].as_str().unwrap_or_default();
         let (api_version, name) = (text("apiVersion"), text("kind"));
         let is_fixture_kind = |row: &&Kind| row.kind == name && row.api_version() == api_version;
@@ -448,24 +456,24 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         };
         let mut request = post(kind.plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
-        let mut body = crate::resource::schema::protobuf::decode(&decode_hex(recorded[1])).unwrap();
+        let mut body = crate::resource::schema::protobuf::decode(&decode_hex(body_hex)).unwrap();
         // One fixture has a negative number to test the decoder. No API server would accept it.
         if let Some(groups) = body.pointer_mut("/spec/securityContext/supplementalGroups") {
             *groups = json!([1_000]);
         }
-        // Another fixture has a priority copied from another pod. Only a PriorityClass may set it.
-        if recorded[0].contains("--copy-to") {
+        // Another fixture has a priority copied from another pod. A pod's priority may come only from its
+        // PriorityClass.
+        if command.contains("--copy-to") {
             body["spec"].as_object_mut().unwrap().remove("priority");
         }
         request.verb = Verb::Create(body);
         let reply = cluster
             .send(&request)
-            .unwrap_or_else(|status| panic!("{}: {status}", recorded[0]));
+            .unwrap_or_else(|status| panic!("{command}: {status}"));
         // There must be no unknown fields. Warnings about unsupported fields are allowed.
         assert!(
             reply.warnings.iter().all(|w| w.contains("by Kagero yet")),
-            "{}: {:?}",
-            recorded[0],
+            "{command}: {:?}",
             reply.warnings
         );
         accepted.insert(kind.plural);
@@ -475,7 +483,7 @@ fn objects_of_kubectl_create_pass_strict_validation() {
             cluster.send(&delete(kind.plural, name, json!({}))).unwrap();
         }
     }
-    let served = [
+    let expected_kinds = [
         "configmaps",
         "deployments",
         "namespaces",
@@ -483,7 +491,9 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         "serviceaccounts",
     ];
     assert!(
-        served.iter().all(|plural| accepted.contains(plural)),
+        expected_kinds
+            .iter()
+            .all(|plural| accepted.contains(plural)),
         "{accepted:?}"
     );
 }

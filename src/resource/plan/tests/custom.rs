@@ -1,4 +1,5 @@
-//! Tests the cost limits for malicious CustomResourceDefinitions, and for malicious objects of harmless definitions.
+//! Tests the cost limits for malicious CustomResourceDefinitions, and for malicious custom objects whose definition is
+//! harmless.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Cluster, body, merge, post};
 use crate::resource::custom;
 use crate::resource::outside::Answers;
-use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
+use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
 use crate::resource::request::{Request, ResourceName, Status};
 
 const GROUP: &str = "example.com";
@@ -24,14 +25,15 @@ fn definition(schema: &Value) -> Value {
     })
 }
 
-fn thing(spec: Value) -> Request {
+/// A request that creates an object of the custom kind `Thing`.
+fn post_thing(spec: Value) -> Request {
     let object = json!({"metadata": {"name": "t"}, "spec": spec});
     let mut request = post("things", object);
     request.resource = ResourceName::new(GROUP, "v1", "things");
     request
 }
 
-fn refusal(schema: &Value) -> Status {
+fn error_for_schema(schema: &Value) -> Status {
     let request = post("customresourcedefinitions", definition(schema));
     Cluster::new().send(&request).unwrap_err()
 }
@@ -43,16 +45,16 @@ fn defaults_do_not_fill_the_memory() {
     let schema = json!({"type": "object", "properties": {"spec": spec}});
     let mut cluster = Cluster::new();
     cluster.create("customresourcedefinitions", definition(&schema));
-    let few = cluster.send(&thing(json!([{}, {}]))).unwrap();
-    assert!(few.body.len() > 200_000);
+    let two_items = cluster.send(&post_thing(json!([{}, {}]))).unwrap();
+    assert!(two_items.body.len() > 200_000);
     // Each item has only two bytes, but with the defaults filled in, all items would take five gigabytes.
-    let many = cluster.send(&thing(json!(vec![json!({}); 49_000])));
-    assert_eq!(many.unwrap_err().code, 413);
+    let many_items = cluster.send(&post_thing(json!(vec![json!({}); 49_000])));
+    assert_eq!(many_items.unwrap_err().code, 413);
 }
 
 #[test]
 fn a_hostile_schema_is_refused() {
-    let list = |keys: usize, default: &str| {
+    let schema_with_map_keys = |keys: usize, default: &str| {
         let names: Vec<String> = (0..keys).map(|n| format!("k{n}")).collect();
         let property = json!({"type": "string", "default": default});
         let properties: serde_json::Map<_, _> = names
@@ -64,9 +66,16 @@ fn a_hostile_schema_is_refused() {
             "items": {"type": "object", "properties": properties},
         }}})
     };
-    assert_eq!(refusal(&list(17, "")).code, 422);
-    assert_eq!(refusal(&list(2, &"x".repeat(600))).code, 422);
-    Cluster::new().create("customresourcedefinitions", definition(&list(16, "x")));
+    // The limits are 16 keys in a list, 1 KiB for the defaults of all its keys, and 64 printer columns.
+    assert_eq!(error_for_schema(&schema_with_map_keys(17, "")).code, 422);
+    assert_eq!(
+        error_for_schema(&schema_with_map_keys(2, &"x".repeat(600))).code,
+        422
+    );
+    Cluster::new().create(
+        "customresourcedefinitions",
+        definition(&schema_with_map_keys(16, "x")),
+    );
     let mut with_columns = definition(&json!({"type": "object"}));
     let column = json!({"name": "A", "type": "string", "jsonPath": ".a"});
     with_columns["spec"]["versions"][0]["additionalPrinterColumns"] = vec![column; 65].into();
@@ -74,7 +83,7 @@ fn a_hostile_schema_is_refused() {
     assert_eq!(Cluster::new().send(&request).unwrap_err().code, 422);
 }
 
-/// Each unknown keyword is reported with its path, and a path can be 60 KB long.
+/// The limit of about 100 warnings is needed because each warning includes a path, which can be 60 KB long.
 #[test]
 fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
     let mut schema = json!({"type": "object"});
@@ -86,9 +95,10 @@ fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
     assert!((1..=101).contains(&warnings.len()), "{}", warnings.len());
 }
 
-/// A custom object of ten bytes can take a second to plan. On Raft's thread, that would delay leader elections.
+/// A custom object of ten bytes can take a second to plan. On Raft's thread, that would delay leader elections. So such
+/// requests must count as expensive, because expensive requests are planned on another thread.
 #[test]
-fn long_requests_are_never_planned_on_the_raft_thread() {
+fn requests_that_may_take_long_to_plan_are_estimated_as_expensive() {
     let mut cluster = Cluster::new();
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let create_definition = post("customresourcedefinitions", definition(&schema));
@@ -100,13 +110,13 @@ fn long_requests_are_never_planned_on_the_raft_thread() {
     let namespace_patch = merge("namespaces", "default", json!({}));
     let view = cluster.store.view();
     for request in [
-        &thing(json!({})),
+        &post_thing(json!({})),
         &create_definition,
         &client_patch,
         &namespace_patch,
     ] {
         assert!(
-            work_bytes(&view, request) >= COLLECTION_WORK_BYTES,
+            work_bytes(&view, request) >= EXPENSIVE_WORK_BYTES,
             "{request:?}"
         );
     }
@@ -163,19 +173,16 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     let binding = json!({"metadata": {"name": "p"}, "spec": spec});
     cluster.create("validatingadmissionpolicybindings", binding);
 
-    let remove_finalizers = json!({"metadata": {"finalizers": null}});
-    let mut remove_finalizers = merge(
-        "customresourcedefinitions",
-        "things.example.com",
-        remove_finalizers,
-    );
+    let patch = json!({"metadata": {"finalizers": null}});
+    let mut remove_finalizers = merge("customresourcedefinitions", "things.example.com", patch);
     assert_eq!(cluster.send(&remove_finalizers).unwrap_err().code, 422);
     remove_finalizers.user = "system:kagero:controllers".to_owned();
+    // With `heard` (the webhook responses so far) set, admission also runs for Kagero's own writes.
     remove_finalizers.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
     assert_eq!(cluster.send(&remove_finalizers).unwrap().code, 200);
 }
 
-/// A write to `scale` nests the object once for each field name in the path.
+/// A write to `scale` creates one nested object for each field name in the path. So a path may have only 32 names.
 #[test]
 fn a_deep_path_to_the_replicas_is_refused() {
     let send = |fields: usize| {
@@ -197,7 +204,7 @@ fn a_deep_path_to_the_replicas_is_refused() {
 }
 
 #[test]
-fn what_discovery_lists_for_definitions_is_limited() {
+fn the_categories_and_versions_of_definitions_are_limited() {
     let mut cluster = Cluster::new();
     let mut send = |number: usize, versions: usize, categories: usize| {
         let mut object = definition(&json!({"type": "object"}));
@@ -211,6 +218,8 @@ fn what_discovery_lists_for_definitions_is_limited() {
         object["spec"]["versions"] = (1..=versions).map(version).collect();
         cluster.send(&post("customresourcedefinitions", object))
     };
+    // A definition may have 16 categories. All definitions together may have 10,000 versions, but each definition may
+    // always have 3.
     assert!(send(0, 1, 17).unwrap_err().message.contains("categories"));
     for number in 0..200 {
         send(number, 50, 16).unwrap();
@@ -251,7 +260,7 @@ fn a_custom_kind_with_a_built_in_name_gets_none_of_the_built_in_steps() {
         object["spec"]["names"]["kind"] = kind.into();
         let mut cluster = Cluster::new();
         cluster.create("customresourcedefinitions", object);
-        let created = body(&cluster.send(&thing(json!({"a": 1}))).unwrap());
+        let created = body(&cluster.send(&post_thing(json!({"a": 1}))).unwrap());
         assert_eq!(created["spec"], json!({"a": 1}), "{kind}");
         assert!(created["status"].is_null(), "{kind}");
     }

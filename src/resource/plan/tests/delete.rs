@@ -52,28 +52,28 @@ fn a_bound_pod_gets_its_grace_period() {
     assert_eq!(marked["metadata"]["uid"], created["metadata"]["uid"]);
     assert_eq!(Some(&marked), cluster.get("pods", "p").as_ref());
 
-    let again = cluster.plan(&delete("pods", "p", json!({}))).unwrap();
+    let second_plan = cluster.plan(&delete("pods", "p", json!({}))).unwrap();
     assert!(
-        again.transactions.is_empty(),
+        second_plan.transactions.is_empty(),
         "a second deletion should write nothing"
     );
-    let longer = cluster
+    let longer_grace_plan = cluster
         .plan(&delete("pods", "p", json!({"gracePeriodSeconds": 60})))
         .unwrap();
     assert!(
-        longer.transactions.is_empty(),
+        longer_grace_plan.transactions.is_empty(),
         "a longer grace period should be ignored"
     );
-    let sooner = body(
+    let shortened = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": 5})))
             .unwrap(),
     );
     assert_eq!(
-        sooner["metadata"]["deletionTimestamp"],
+        shortened["metadata"]["deletionTimestamp"],
         "2026-01-02T03:04:10Z"
     );
-    assert_eq!(sooner["metadata"]["deletionGracePeriodSeconds"], 5);
+    assert_eq!(shortened["metadata"]["deletionGracePeriodSeconds"], 5);
 
     let reply = cluster
         .send(&delete("pods", "p", json!({"gracePeriodSeconds": 0})))
@@ -89,16 +89,18 @@ fn a_pod_that_is_not_running_is_removed_at_once() {
     cluster.send(&delete("pods", "unbound", json!({}))).unwrap();
     assert_eq!(cluster.get("pods", "unbound"), None);
     for phase in ["Succeeded", "Failed"] {
-        cluster.create_bound_pod("over");
+        cluster.create_bound_pod("finished");
         cluster
             .send(&merge(
                 "pods",
-                "over/status",
+                "finished/status",
                 json!({"status": {"phase": phase}}),
             ))
             .unwrap();
-        cluster.send(&delete("pods", "over", json!({}))).unwrap();
-        assert_eq!(cluster.get("pods", "over"), None, "{phase}");
+        cluster
+            .send(&delete("pods", "finished", json!({})))
+            .unwrap();
+        assert_eq!(cluster.get("pods", "finished"), None, "{phase}");
     }
 }
 
@@ -150,12 +152,12 @@ fn a_finalizer_keeps_the_object_after_the_grace_period() {
     cluster
         .send(&delete("pods", "p", json!({"gracePeriodSeconds": 5})))
         .unwrap();
-    let held = body(
+    let still_stored = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": 0})))
             .unwrap(),
     );
-    assert_eq!(held["metadata"]["deletionGracePeriodSeconds"], 0);
+    assert_eq!(still_stored["metadata"]["deletionGracePeriodSeconds"], 0);
     cluster
         .send(&merge(
             "pods",
@@ -212,11 +214,11 @@ fn a_propagation_policy_is_stored_as_a_finalizer() {
         assert_eq!(marked["metadata"]["finalizers"], finalizers);
         assert_eq!(marked["metadata"]["generation"], 2);
         assert!(!marked["metadata"]["deletionTimestamp"].is_null());
-        let plain = cluster
+        let plan_without_policy = cluster
             .plan(&delete("deployments", "web", json!({})))
             .unwrap();
         assert!(
-            plain.transactions.is_empty(),
+            plan_without_policy.transactions.is_empty(),
             "a request without a policy should keep the current policy"
         );
         cluster
@@ -252,8 +254,12 @@ fn a_failed_precondition_gives_a_conflict() {
             "{status}"
         );
     }
-    let matching = json!({"uid": created["metadata"]["uid"], "resourceVersion": created["metadata"]["resourceVersion"]});
-    let request = delete("configmaps", "c", json!({"preconditions": matching}));
+    let matching_preconditions = json!({"uid": created["metadata"]["uid"], "resourceVersion": created["metadata"]["resourceVersion"]});
+    let request = delete(
+        "configmaps",
+        "c",
+        json!({"preconditions": matching_preconditions}),
+    );
     assert!(!cluster.plan(&request).unwrap().retry_on_conflict);
     cluster.send(&request).unwrap();
 }
@@ -312,27 +318,27 @@ fn a_retried_collection_delete_keeps_objects_created_in_between() {
     let mut cluster = Cluster::new();
     let named = |name: &str| json!({"metadata": {"name": name}});
     cluster.create("configmaps", named("old"));
-    cluster.create("configmaps", named("anew"));
+    cluster.create("configmaps", named("recreated"));
     let start_revision = cluster.revision();
     cluster
-        .send(&delete("configmaps", "anew", json!({})))
+        .send(&delete("configmaps", "recreated", json!({})))
         .unwrap();
-    cluster.create("configmaps", named("anew"));
-    let mut stamp = Stamp {
+    cluster.create("configmaps", named("recreated"));
+    let mut inputs = PlanInputs {
         now: cluster.now,
         entropy: &mut cluster.entropy,
         pod_security: cluster.pod_security,
     };
-    let everything = delete_collection("configmaps", "", "");
-    let again = plan_again(
+    let delete_all = delete_collection("configmaps", "", "");
+    let second_plan = plan_again(
         &cluster.store.view(),
-        &everything,
-        &mut stamp,
+        &delete_all,
+        &mut inputs,
         start_revision,
     )
     .unwrap();
-    cluster.commit(&again);
-    let exists = ["old", "anew"].map(|name| cluster.get("configmaps", name).is_some());
+    cluster.commit(&second_plan);
+    let exists = ["old", "recreated"].map(|name| cluster.get("configmaps", name).is_some());
     assert_eq!(exists, [false, true]);
 }
 

@@ -1,4 +1,4 @@
-//! Ephemeral containers (`kubectl debug`).
+//! Tests ephemeral containers (`kubectl debug`).
 
 use serde_json::json;
 
@@ -42,12 +42,13 @@ fn ephemeral_containers_can_only_be_added_through_the_subresource() {
         .collect();
     names.sort_unstable();
     assert_eq!(names, ["d1", "d2"]);
-    for refused in [
+    // These containers change an existing ephemeral container, reuse the name of a normal container, and have a port.
+    for invalid_container in [
         json!({"name": "d1", "image": "i:2"}),
         json!({"name": "c", "image": "i:1"}),
         json!({"name": "d3", "image": "i:1", "ports": [{"containerPort": 80}]}),
     ] {
-        assert_eq!(cluster.send(&add(refused)).unwrap_err().code, 422);
+        assert_eq!(cluster.send(&add(invalid_container)).unwrap_err().code, 422);
     }
     let removal = merge(
         "pods",
@@ -62,9 +63,10 @@ fn ephemeral_containers_can_only_be_added_through_the_subresource() {
 fn an_ephemeral_container_may_do_no_more_than_its_namespace_allows() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
-    let level = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
+    let set_baseline =
+        json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});
     cluster
-        .send(&merge("namespaces", "default", level))
+        .send(&merge("namespaces", "default", set_baseline))
         .unwrap();
     let add = |name: &str, security: serde_json::Value| {
         let container = json!({"name": name, "image": "i:1", "securityContext": security});

@@ -1,4 +1,5 @@
-//! Tests that even a very odd request body gets a response, and that every stored object can be read.
+//! Tests that even a very odd request body gets a response, that every stored object can be read, and that the total
+//! size of some kinds is limited.
 
 use proptest::prelude::*;
 
@@ -8,7 +9,7 @@ use crate::resource::kinds::table::{IncludeObject, row};
 use crate::resource::plan::work_bytes;
 use crate::resource::{Cache, schema};
 
-/// Values that are often handled wrongly.
+/// Generates JSON values that code often handles wrongly.
 fn odd_value() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(json!(null)),
@@ -30,18 +31,22 @@ fn odd_value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// The JSON pointers of all values inside a value.
-fn collect_pointers(value: &Value, at: &str, pointers: &mut Vec<String>) {
-    pointers.push(at.to_owned());
+/// Adds the JSON pointers of `value` and of everything inside it to `pointers`. `prefix` is the pointer of `value`.
+fn collect_pointers(value: &Value, prefix: &str, pointers: &mut Vec<String>) {
+    pointers.push(prefix.to_owned());
     match value {
         Value::Object(members) => {
             for (key, value) in members {
-                collect_pointers(value, &format!("{at}/{}", key.replace('/', "~1")), pointers);
+                collect_pointers(
+                    value,
+                    &format!("{prefix}/{}", key.replace('/', "~1")),
+                    pointers,
+                );
             }
         }
         Value::Array(items) => {
             for (index, value) in items.iter().enumerate() {
-                collect_pointers(value, &format!("{at}/{index}"), pointers);
+                collect_pointers(value, &format!("{prefix}/{index}"), pointers);
             }
         }
         _ => {}
@@ -49,7 +54,7 @@ fn collect_pointers(value: &Value, at: &str, pointers: &mut Vec<String>) {
 }
 
 /// An object of the given kind. It sets as many fields as possible that have defaults or validation rules.
-fn rich_object(plural: &str) -> Value {
+fn object_with_many_fields(plural: &str) -> Value {
     let mut pod = pod("x");
     pod["spec"]["containers"][0] = json!({
         "name": "c", "image": "i", "args": ["a"], "env": [{"name": "A", "value": "b"}],
@@ -62,9 +67,10 @@ fn rich_object(plural: &str) -> Value {
     pod["spec"]["volumes"] =
         json!([{"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}}]);
     pod["spec"]["tolerations"] = json!([{"key": "k", "operator": "Exists"}]);
-    let mut owner = deployment("x");
-    owner["spec"]["template"]["spec"] = pod["spec"].clone();
-    owner["spec"]["strategy"] = json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1}});
+    let mut workload = deployment("x");
+    workload["spec"]["template"]["spec"] = pod["spec"].clone();
+    workload["spec"]["strategy"] =
+        json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1}});
     let meta = json!({"name": "x", "labels": {"a": "b"}, "annotations": {"a": "b"}, "finalizers": ["a.b/c"],
         "ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"}]});
     let mut object = match plural {
@@ -81,10 +87,10 @@ fn rich_object(plural: &str) -> Value {
         "servicecidrs" => json!({"spec": {"cidrs": ["10.0.0.0/24", "fd00::/112"]}}),
         "endpointslices" => json!({"addressType": "IPv4", "ports": [{"port": 80}],
             "endpoints": [{"addresses": ["10.0.0.1"], "conditions": {"ready": true}, "hostname": "h"}]}),
-        "deployments" => owner,
+        "deployments" => workload,
         "replicasets" => {
-            owner["spec"].as_object_mut().unwrap().remove("strategy");
-            owner
+            workload["spec"].as_object_mut().unwrap().remove("strategy");
+            workload
         }
         "controllerrevisions" => json!({"revision": 1, "data": {"a": "b"}}),
         "cronjobs"
@@ -97,12 +103,12 @@ fn rich_object(plural: &str) -> Value {
         "configmaps" => json!({"data": {"a": "b"}, "binaryData": {"c": "eA=="}, "immutable": true}),
         "nodes" => json!({"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]},
             "status": {"capacity": {"cpu": "1"}, "conditions": [{"type": "Ready", "status": "True"}]}}),
-        _ if is_storage(plural) => storage_object(plural),
+        _ if is_storage_kind(plural) => storage_object(plural),
         "events" => json!({"involvedObject": {"namespace": "default"}, "type": "Normal"}),
         "leases" => {
             json!({"spec": {"leaseDurationSeconds": 1, "renewTime": "2026-01-01T00:00:00.000000Z"}})
         }
-        _ => passive_object(plural)
+        _ => object_of_passive_kind(plural)
             .unwrap_or_else(|| json!({"spec": {"finalizers": ["kubernetes"]}})),
     };
     object["metadata"] = meta;
@@ -140,26 +146,26 @@ proptest! {
 
     #[test]
     fn every_odd_object_gets_an_answer(
-        kind in 0..registry::kinds().len(),
+        kind_index in 0..registry::kinds().len(),
         pointer in any::<prop::sample::Index>(),
-        odd in odd_value(),
+        replacement in odd_value(),
         validation in prop::sample::select(vec!["", "Ignore", "Strict"]),
     ) {
-        let plural = registry::kinds()[kind].plural;
+        let plural = registry::kinds()[kind_index].plural;
         let mut cluster = Cluster::new();
-        let valid = rich_object(plural);
+        let valid = object_with_many_fields(plural);
         let mut pointers = Vec::new();
         collect_pointers(&valid, "", &mut pointers);
         let mut corrupted = valid.clone();
         let pointer: &String = pointer.get(&pointers);
-        *corrupted.pointer_mut(pointer).unwrap() = odd.clone();
+        *corrupted.pointer_mut(pointer).unwrap() = replacement.clone();
         let mut requests = vec![post(plural, corrupted.clone()), post(plural, valid)];
         requests.push(put(plural, "x", corrupted.clone()));
         requests.push(merge(plural, "x", corrupted.clone()));
-        let operations = json!([{"op": "replace", "path": pointer, "value": odd}]);
+        let operations = json!([{"op": "replace", "path": pointer, "value": replacement}]);
         requests.push(request(plural, Some("x"), Verb::Patch(PatchType::Json, operations)));
         requests.push(request(plural, Some("x"), Verb::Patch(PatchType::StrategicMerge, corrupted.clone())));
-        for sub in registry::kinds()[kind].subresources {
+        for sub in registry::kinds()[kind_index].subresources {
             let path = format!("x/{}", sub.name);
             requests.push(merge(plural, &path, corrupted.clone()));
             requests.push(request(plural, Some(&path), Verb::Create(corrupted.clone())));
@@ -171,7 +177,8 @@ proptest! {
             let (_, unreadable) = Cache::fill(&cluster.store.view());
             prop_assert!(unreadable.is_empty(), "{unreadable:?} after {request:?}");
             if let Some(object) = cluster.get(plural, "x") {
-                row(&registry::kinds()[kind], &object, cluster.now, IncludeObject::default());
+                // Building the object's table row must not panic.
+                row(&registry::kinds()[kind_index], &object, cluster.now, IncludeObject::default());
             }
         }
     }
@@ -201,16 +208,17 @@ fn the_total_size_of_admission_policies_is_limited() {
 #[test]
 fn many_quotas_raise_the_work_estimate_of_a_write() {
     let mut cluster = Cluster::new();
-    let map = post("configmaps", json!({"metadata": {"name": "a"}}));
-    let work = |cluster: &Cluster| work_bytes(&cluster.store.view(), &map);
+    let create_config_map = post("configmaps", json!({"metadata": {"name": "a"}}));
+    let work = |cluster: &Cluster| work_bytes(&cluster.store.view(), &create_config_map);
     let before = work(&cluster);
     let hard: Value = (0..200)
         .map(|n| (format!("count/k{n}.example.com"), json!("1")))
         .collect();
     let quota = |n: usize| json!({"metadata": {"name": format!("q{n}")}, "spec": {"hard": hard}});
     (0..3).for_each(|n| drop(cluster.create("resourcequotas", quota(n))));
+    // Each of the three quotas takes more than 4,000 bytes.
     assert!(work(&cluster) > before + 3 * 4_000);
-    // With a thousand such quotas, one write would rewrite eight megabytes.
+    // With a thousand such quotas, one write would rewrite eight megabytes. So their total size is limited.
     let refused = (3..60).find_map(|n| cluster.send(&post("resourcequotas", quota(n))).err());
     assert_eq!(refused.unwrap().code, 422);
 }
@@ -233,6 +241,7 @@ fn the_total_size_of_roles_is_limited() {
     let rules =
         json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["pods"]}]);
     let role = |n: usize| json!({"metadata": {"name": format!("r{n}")}, "rules": rules});
+    // Each role takes 1 MB. The limits are 2 MiB for a namespace's Roles, and 8 MiB for the ClusterRoles.
     for (plural, expected) in [("roles", 2), ("clusterroles", 8)] {
         let mut cluster = Cluster::new();
         let first_refused = (0..10).find(|n| cluster.send(&post(plural, role(*n))).is_err());

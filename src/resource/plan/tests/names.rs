@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::resource::kinds::registry::kinds;
 
-/// An object of the kind that is valid except for its name.
-fn with_name(plural: &str, name: &str) -> Value {
+/// An object of the given kind with the given name. Everything except the name is known to be valid.
+fn object_with_name(plural: &str, name: &str) -> Value {
     let mut object = match plural {
         "pods" => pod("x"),
         "cronjobs"
@@ -21,7 +21,7 @@ fn with_name(plural: &str, name: &str) -> Value {
         "ipaddresses" => json!({"spec": {"parentRef": {"resource": "services", "name": "x"}}}),
         "servicecidrs" => json!({"spec": {"cidrs": ["10.0.0.0/24"]}}),
         "endpointslices" => json!({"addressType": "IPv4", "endpoints": []}),
-        _ if is_storage(plural) => storage_object(plural),
+        _ if is_storage_kind(plural) => storage_object(plural),
         "clusterrolebindings" | "rolebindings" => {
             json!({"roleRef": {"kind": "ClusterRole", "name": "x"}})
         }
@@ -44,7 +44,7 @@ fn with_name(plural: &str, name: &str) -> Value {
         "validatingadmissionpolicybindings" => {
             json!({"spec": {"policyName": "x", "validationActions": ["Deny"]}})
         }
-        _ => passive_object(plural).unwrap_or_else(|| json!({})),
+        _ => object_of_passive_kind(plural).unwrap_or_else(|| json!({})),
     };
     object["metadata"] = json!({ "name": name });
     object
@@ -58,7 +58,7 @@ fn match_pod_creations() -> Value {
 #[test]
 fn every_kind_accepts_the_same_names_as_kubernetes() {
     let (long, longest, too_long) = ("a".repeat(64), "a".repeat(253), "a".repeat(254));
-    // Each rule below is a pair: (valid names, invalid names). A `segment` only has to be a valid part of a URL path.
+    // Each rule below is a pair: (valid names, invalid names). A `path_segment` only has to be a valid part of a URL path.
     let subdomain = (
         vec!["a", "0", "a.b-c", long.as_str(), longest.as_str()],
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],
@@ -68,50 +68,50 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         vec!["a", "a-0"],
         vec!["0-a", "a.b", "A", "a-", long.as_str()],
     );
-    let driver = (vec!["a", "a.b-c"], vec!["A", "a_b", long.as_str()]);
+    let csi_driver = (vec!["a", "a.b-c"], vec!["A", "a_b", long.as_str()]);
     let address = (vec!["fd00::1"], vec!["a", "010.0.0.1", "fd00:0::1"]);
-    let segment = (
+    let path_segment = (
         vec!["a", "My_Event 1", too_long.as_str()],
         vec![".", "..", "a/b", "a%b"],
     );
     // The name of a Job or CronJob becomes part of other names, which must be valid too.
-    let short = (
+    let job = (
         vec!["a", "0", "a.b-c"],
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],
     );
     // All other kinds take any subdomain.
     let rules = BTreeMap::from([
-        ("clusterrolebindings", &segment),
-        ("clusterroles", &segment),
-        ("rolebindings", &segment),
-        ("certificatesigningrequests", &segment),
-        ("roles", &segment),
-        ("cronjobs", &short),
-        ("events", &segment),
+        ("clusterrolebindings", &path_segment),
+        ("clusterroles", &path_segment),
+        ("rolebindings", &path_segment),
+        ("certificatesigningrequests", &path_segment),
+        ("roles", &path_segment),
+        ("cronjobs", &job),
+        ("events", &path_segment),
         ("ipaddresses", &address),
-        ("jobs", &short),
+        ("jobs", &job),
         ("namespaces", &label),
-        ("csidrivers", &driver),
+        ("csidrivers", &csi_driver),
         ("services", &service),
     ]);
     let mut cluster = Cluster::new();
-    let stored = kinds().iter().filter(|kind| kind.translation().is_none());
+    let stored_kinds = kinds().iter().filter(|kind| kind.translation().is_none());
     // These kinds are skipped, because the spec of such an object determines its name.
     let named_by_spec = ["APIService", "CustomResourceDefinition"];
-    for kind in stored.filter(|kind| !named_by_spec.contains(&kind.kind)) {
+    for kind in stored_kinds.filter(|kind| !named_by_spec.contains(&kind.kind)) {
         let plural = kind.plural;
-        let (good, bad) = rules.get(plural).unwrap_or(&&subdomain);
-        check_names(&mut cluster, plural, good, bad);
+        let (valid_names, invalid_names) = rules.get(plural).unwrap_or(&&subdomain);
+        check_names(&mut cluster, plural, valid_names, invalid_names);
     }
 }
 
-fn check_names(cluster: &mut Cluster, plural: &str, good: &[&str], bad: &[&str]) {
-    for name in good {
-        let created = cluster.create(plural, with_name(plural, name));
+fn check_names(cluster: &mut Cluster, plural: &str, valid_names: &[&str], invalid_names: &[&str]) {
+    for name in valid_names {
+        let created = cluster.create(plural, object_with_name(plural, name));
         assert_eq!(created["metadata"]["name"], *name);
     }
-    for name in bad {
-        let status = cluster.send(&post(plural, with_name(plural, name)));
+    for name in invalid_names {
+        let status = cluster.send(&post(plural, object_with_name(plural, name)));
         let status = status.expect_err(&format!("{plural}: {name:?} should be an invalid name"));
         assert_eq!(status.code, 422, "{plural}: {name:?}");
         assert!(status.message.contains("metadata.name"), "{status}");
@@ -121,10 +121,10 @@ fn check_names(cluster: &mut Cluster, plural: &str, good: &[&str], bad: &[&str])
 #[test]
 fn a_long_name_prefix_is_truncated_and_generated_names_are_unique() {
     let mut cluster = Cluster::new();
-    let base = format!("{}-", "a".repeat(250));
+    let prefix = format!("{}-", "a".repeat(250));
     let mut names = std::collections::BTreeSet::new();
     for _ in 0..50 {
-        let sent = json!({"metadata": {"generateName": base}});
+        let sent = json!({"metadata": {"generateName": prefix}});
         let created = cluster.create("configmaps", sent);
         let name = created["metadata"]["name"].as_str().unwrap().to_owned();
         assert_eq!(name.len(), 63);

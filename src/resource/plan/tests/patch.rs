@@ -17,17 +17,17 @@ fn strategic_merge_and_json_patches_each_change_the_object() {
         PatchType::StrategicMerge,
         image("i:2"),
     );
-    let new = body(&cluster.send(&strategic).unwrap());
+    let patched = body(&cluster.send(&strategic).unwrap());
     assert_eq!(
-        new["spec"]["template"]["spec"]["containers"][0]["image"],
+        patched["spec"]["template"]["spec"]["containers"][0]["image"],
         "i:2"
     );
     assert_eq!(
-        new["spec"]["template"]["spec"]["containers"][0]["imagePullPolicy"],
+        patched["spec"]["template"]["spec"]["containers"][0]["imagePullPolicy"],
         "IfNotPresent"
     );
-    assert_eq!(new["metadata"]["generation"], 2);
-    let new = body(
+    assert_eq!(patched["metadata"]["generation"], 2);
+    let patched = body(
         &cluster
             .send(&merge(
                 "deployments",
@@ -36,15 +36,15 @@ fn strategic_merge_and_json_patches_each_change_the_object() {
             ))
             .unwrap(),
     );
-    assert_eq!(new["metadata"]["labels"], json!({"a": "b"}));
+    assert_eq!(patched["metadata"]["labels"], json!({"a": "b"}));
     let operations = json!([{"op": "replace", "path": "/spec/replicas", "value": 5}]);
-    let new = body(
+    let patched = body(
         &cluster
             .send(&patch("deployments", "web", PatchType::Json, operations))
             .unwrap(),
     );
-    assert_eq!(new["spec"]["replicas"], 5);
-    assert_eq!(Some(new), cluster.get("deployments", "web"));
+    assert_eq!(patched["spec"]["replicas"], 5);
+    assert_eq!(Some(patched), cluster.get("deployments", "web"));
 }
 
 #[test]
@@ -68,11 +68,12 @@ fn a_patch_with_an_outdated_revision_is_refused() {
     );
     let unconditional = merge("configmaps", "c", json!({"data": {"a": "2"}}));
     assert!(cluster.plan(&unconditional).unwrap().retry_on_conflict);
-    let tested = json!([{"op": "test", "path": "/metadata/resourceVersion", "value": "1"}]);
-    let tested = patch("configmaps", "c", PatchType::Json, tested);
+    let with_test_operation =
+        json!([{"op": "test", "path": "/metadata/resourceVersion", "value": "1"}]);
+    let with_test_operation = patch("configmaps", "c", PatchType::Json, with_test_operation);
     assert_eq!(
         cluster
-            .send(&tested)
+            .send(&with_test_operation)
             .expect_err("the patch's `test` operation fails")
             .code,
         422
@@ -83,6 +84,7 @@ fn a_patch_with_an_outdated_revision_is_refused() {
 fn a_patched_object_is_validated() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
+    // Each case has a patch, a field validation mode, and the expected HTTP code.
     let cases = [
         (json!({"spec": {"replicas": -1}}), "", 422),
         // The codes are those of kube-apiserver 1.34.
@@ -152,19 +154,19 @@ fn server_side_apply_needs_a_manager_and_creates_what_is_absent() {
 }
 
 #[test]
-fn string_data_of_a_secret_can_be_patched_in() {
+fn a_patch_can_add_string_data_to_a_secret() {
     let mut cluster = Cluster::new();
     cluster.create(
         "secrets",
         json!({"metadata": {"name": "s"}, "data": {"a": "eA=="}}),
     );
-    let new = body(
+    let patched = body(
         &cluster
             .send(&merge("secrets", "s", json!({"stringData": {"b": "y"}})))
             .unwrap(),
     );
-    assert_eq!(new["data"], json!({"a": "eA==", "b": "eQ=="}));
-    assert!(new.get("stringData").is_none());
+    assert_eq!(patched["data"], json!({"a": "eA==", "b": "eQ=="}));
+    assert!(patched.get("stringData").is_none());
 }
 
 /// Regression test: such a patch of 30 KB once blocked the node's thread for 10 ms.
@@ -179,6 +181,7 @@ fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
         let patch = patch("configmaps", "a", PatchType::Json, operations.into());
         work_bytes(&view, &patch)
     };
+    // Inserting at index 0 shifts all elements. Appending (`-`) shifts none.
     assert!(work("/x/0") > 500_000);
     assert!(work("/x/-") < 32_000);
 }
@@ -186,7 +189,7 @@ fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
 /// A patch of half a kilobyte can make an object of megabytes. Planning it must not block the node's thread.
 #[test]
 fn a_patch_with_a_copy_operation_has_a_high_work_estimate() {
-    use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
+    use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
     let mut cluster = Cluster::new();
     cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
     let view = cluster.store.view();
@@ -194,19 +197,28 @@ fn a_patch_with_a_copy_operation_has_a_high_work_estimate() {
     assert!(work(json!([{"op": "add", "path": "/data", "value": {}}])) < 1_000);
     let copies =
         json!([{"op": "test", "path": "/data"}, {"op": "copy", "from": "/data", "path": "/b"}]);
-    assert!(work(copies) >= COLLECTION_WORK_BYTES);
+    assert!(work(copies) >= EXPENSIVE_WORK_BYTES);
 }
 
-/// A real API server behaves the same way. Ansible relies on this: it patches a Scale with the kind `Deployment`.
+/// The kind in such a patch is ignored, as in kube-apiserver. Ansible relies on this: its patch for a Scale has the
+/// kind `Deployment`.
 #[test]
 fn a_strategic_merge_patch_cannot_change_the_kind() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
-    let wrong = json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"replicas": 3}});
-    let scale = |patch_type| patch("deployments", "web/scale", patch_type, wrong.clone());
-    let new = body(&cluster.send(&scale(PatchType::StrategicMerge)).unwrap());
+    let with_wrong_kind =
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"replicas": 3}});
+    let scale = |patch_type| {
+        patch(
+            "deployments",
+            "web/scale",
+            patch_type,
+            with_wrong_kind.clone(),
+        )
+    };
+    let patched = body(&cluster.send(&scale(PatchType::StrategicMerge)).unwrap());
     assert_eq!(
-        (&new["kind"], &new["spec"]["replicas"]),
+        (&patched["kind"], &patched["spec"]["replicas"]),
         (&json!("Scale"), &json!(3))
     );
     assert!(
@@ -218,11 +230,11 @@ fn a_strategic_merge_patch_cannot_change_the_kind() {
     let secret = json!({"kind": "Secret", "data": {"a": "b"}});
     let request = patch("configmaps", "c", PatchType::StrategicMerge, secret);
     assert_eq!(body(&cluster.send(&request).unwrap())["kind"], "ConfigMap");
-    let number = patch(
+    let with_numeric_kind = patch(
         "configmaps",
         "c",
         PatchType::StrategicMerge,
         json!({"kind": 7}),
     );
-    assert_eq!(cluster.send(&number).unwrap_err().code, 422);
+    assert_eq!(cluster.send(&with_numeric_kind).unwrap_err().code, 422);
 }

@@ -8,6 +8,7 @@ fn node(name: &str, cidr: &str) -> Value {
     json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}})
 }
 
+/// Makes the request come from the internal user that registers nodes. Only this user's Nodes get a range.
 fn as_registrar(request: Request) -> Request {
     Request {
         user: REGISTRAR.to_owned(),
@@ -15,19 +16,19 @@ fn as_registrar(request: Request) -> Request {
     }
 }
 
-/// Registers a new node; returns its range.
+/// Registers a new node, and returns its range. `cidr` is the pod range of the whole cluster.
 fn register(cluster: &mut Cluster, name: &str, cidr: &str) -> Value {
     cluster
         .send(&as_registrar(post("nodes", node(name, cidr))))
         .unwrap();
-    range(cluster, name)
+    range_of(cluster, name)
 }
 
-fn range(cluster: &Cluster, name: &str) -> Value {
+fn range_of(cluster: &Cluster, name: &str) -> Value {
     let spec = cluster.get("nodes", name).unwrap()["spec"].clone();
-    let listed = spec["podCIDRs"].get(0).cloned().unwrap_or_default();
-    assert_eq!(spec["podCIDR"], listed);
-    listed
+    let first_range = spec["podCIDRs"].get(0).cloned().unwrap_or_default();
+    assert_eq!(spec["podCIDR"], first_range);
+    first_range
 }
 
 #[test]
@@ -36,10 +37,10 @@ fn each_node_has_a_range_of_its_own() {
     let cidr = "10.42.0.0/16";
     assert_eq!(register(&mut cluster, "a", cidr), "10.42.0.0/24");
     assert_eq!(register(&mut cluster, "b", cidr), "10.42.1.0/24");
-    let again = merge("nodes", "a", node("a", "10.50.0.0/16"));
-    cluster.send(&as_registrar(again)).unwrap();
+    let second_registration = merge("nodes", "a", node("a", "10.50.0.0/16"));
+    cluster.send(&as_registrar(second_registration)).unwrap();
     assert_eq!(
-        range(&cluster, "a"),
+        range_of(&cluster, "a"),
         "10.42.0.0/24",
         "node a should keep its range"
     );
@@ -62,8 +63,8 @@ fn a_dual_stack_node_gets_ranges_only_if_both_families_have_one_free() {
 fn the_second_of_two_concurrent_registrations_conflicts() {
     let mut cluster = Cluster::new();
     let plans = ["a", "b"].map(|name| {
-        let created = as_registrar(post("nodes", node(name, "10.42.0.0/16")));
-        cluster.plan(&created).unwrap()
+        let registration = as_registrar(post("nodes", node(name, "10.42.0.0/16")));
+        cluster.plan(&registration).unwrap()
     });
     assert!(plans.iter().all(|plan| plan.retry_on_conflict));
     assert!(matches!(
@@ -77,7 +78,7 @@ fn the_second_of_two_concurrent_registrations_conflicts() {
 }
 
 #[test]
-fn a_deleted_nodes_range_is_given_to_others_last() {
+fn the_range_of_a_deleted_node_is_reused_only_if_no_other_range_is_free() {
     let mut cluster = Cluster::new();
     let cidr = "10.42.4.0/22";
     for number in 4..7 {
@@ -108,14 +109,15 @@ fn a_deleted_nodes_range_is_given_to_others_last() {
 fn the_last_ranges_are_reserved_for_raft_members() {
     let mut cluster = Cluster::new();
     let cidr = "10.42.0.0/19";
+    // Only workers have a `token`. Of the 32 ranges, the last is reserved.
     let contact = json!({"podCidr": cidr, "token": "spot"}).to_string();
     for number in 0..32 {
         let name = format!("w{number}");
         let worker = json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}});
         cluster.send(&as_registrar(post("nodes", worker))).unwrap();
     }
-    assert_eq!(range(&cluster, "w30"), "10.42.30.0/24");
-    assert_eq!(range(&cluster, "w31"), Value::Null);
+    assert_eq!(range_of(&cluster, "w30"), "10.42.30.0/24");
+    assert_eq!(range_of(&cluster, "w31"), Value::Null);
     assert_eq!(register(&mut cluster, "member", cidr), "10.42.31.0/24");
 }
 
@@ -127,7 +129,7 @@ fn a_node_keeps_the_range_that_its_pods_have() {
         let contact = json!({"podCidr": "10.42.0.0/16", "podGateway": gateway}).to_string();
         let node = json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}});
         cluster.send(&as_registrar(post("nodes", node))).unwrap();
-        range(&cluster, name)
+        range_of(&cluster, name)
     };
     assert_eq!(register("a", "10.42.7.1"), "10.42.7.0/24");
     assert_eq!(
@@ -146,16 +148,16 @@ fn a_node_keeps_the_range_that_its_pods_have() {
 fn clients_cannot_change_a_range() {
     let mut cluster = Cluster::new();
     let spec = json!({"podCIDR": "10.42.0.0/24", "podCIDRs": ["10.42.0.0/24"]});
-    let by_hand = json!({"metadata": {"name": "hand"}, "spec": spec});
-    let created = cluster.send(&post("nodes", by_hand));
+    let manual_node = json!({"metadata": {"name": "manual"}, "spec": spec});
+    let reply = cluster.send(&post("nodes", manual_node));
     let warning = "spec.podCIDR: only the control plane writes this; it stays as it was";
-    assert_eq!(created.unwrap().warnings, [warning]);
-    assert_eq!(range(&cluster, "hand"), Value::Null);
+    assert_eq!(reply.unwrap().warnings, [warning]);
+    assert_eq!(range_of(&cluster, "manual"), Value::Null);
 
     register(&mut cluster, "a", "10.42.0.0/16");
     let mut change = |spec: Value| {
         let reply = cluster.send(&merge("nodes", "a", json!({"spec": spec})));
-        assert_eq!(range(&cluster, "a"), "10.42.0.0/24");
+        assert_eq!(range_of(&cluster, "a"), "10.42.0.0/24");
         reply.unwrap().warnings
     };
     assert_eq!(change(json!({"podCIDR": "10.9.0.0/24"})), [warning]);

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{Cluster, body, merge, pod, post, put};
 
+/// The description of a PriorityClass can be updated and patched, but its value cannot change.
 #[test]
 fn priorityclass_api() {
     let mut cluster = Cluster::new();
@@ -46,18 +47,18 @@ fn a_pod_gets_its_priority_from_its_class() {
         .send(&post("pods", pod_of_class("b", "missing")))
         .unwrap_err();
     assert_eq!(refused.code, 403);
-    let class = |name: &str| json!({"metadata": {"name": name}, "value": 7, "globalDefault": true, "preemptionPolicy": "Never"});
-    cluster.create("priorityclasses", class("usual"));
-    let second = cluster
-        .send(&post("priorityclasses", class("other")))
+    let default_class = |name: &str| json!({"metadata": {"name": name}, "value": 7, "globalDefault": true, "preemptionPolicy": "Never"});
+    cluster.create("priorityclasses", default_class("usual"));
+    let second_default_error = cluster
+        .send(&post("priorityclasses", default_class("other")))
         .unwrap_err();
     assert!(
-        second
+        second_default_error
             .message
             .contains("usual is already marked as default")
     );
-    let usual = cluster.create("pods", pod("c"));
-    let spec = &usual["spec"];
+    let pod_with_default_class = cluster.create("pods", pod("c"));
+    let spec = &pod_with_default_class["spec"];
     assert_eq!(
         (
             &spec["priority"],
@@ -76,7 +77,7 @@ fn a_pod_gets_its_priority_from_its_class() {
         403
     );
     // A client that sends its manifest again leaves out the fields that the server has filled in.
-    let mut sent = usual.clone();
+    let mut sent = pod_with_default_class.clone();
     for field in ["priority", "preemptionPolicy", "priorityClassName"] {
         sent["spec"].as_object_mut().unwrap().remove(field);
     }
@@ -87,9 +88,9 @@ fn a_pod_gets_its_priority_from_its_class() {
 #[test]
 fn a_pod_cannot_be_bound_until_its_scheduling_gates_are_removed() {
     let mut cluster = Cluster::new();
-    let mut gated = pod("p");
-    gated["spec"]["schedulingGates"] = json!([{"name": "example.com/a"}]);
-    let created = cluster.create("pods", gated);
+    let mut gated_pod = pod("p");
+    gated_pod["spec"]["schedulingGates"] = json!([{"name": "example.com/a"}]);
+    let created = cluster.create("pods", gated_pod);
     assert_eq!(
         created["status"]["conditions"][0]["reason"],
         "SchedulingGated"
@@ -105,8 +106,9 @@ fn a_pod_cannot_be_bound_until_its_scheduling_gates_are_removed() {
             .code,
         422
     );
-    let ungate = json!({"spec": {"schedulingGates": null, "nodeSelector": {"disk": "ssd"}}});
-    cluster.send(&merge("pods", "p", ungate)).unwrap();
+    let remove_gates = json!({"spec": {"schedulingGates": null, "nodeSelector": {"disk": "ssd"}}});
+    cluster.send(&merge("pods", "p", remove_gates)).unwrap();
+    // Once the gates are gone, the node selector can no longer change.
     let late_change = json!({"spec": {"nodeSelector": {"disk": "ssd", "zone": "a"}}});
     assert_eq!(
         cluster

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::*;
 use crate::resource::outside::Answers;
-use crate::resource::plan::{COLLECTION_WORK_BYTES, questions, work_bytes};
+use crate::resource::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
 
 fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
-    work_bytes(&cluster.store.view(), request) >= COLLECTION_WORK_BYTES
+    work_bytes(&cluster.store.view(), request) >= EXPENSIVE_WORK_BYTES
 }
 
 /// Adds a name and an annotation of 200 KB.
-fn large(name: &str, mut object: Value) -> Value {
+fn with_large_annotation(name: &str, mut object: Value) -> Value {
     object["metadata"] = json!({"name": name, "annotations": {"a": "a".repeat(200_000)}});
     object
 }
@@ -36,7 +36,7 @@ fn a_write_that_reads_large_objects_is_expensive() {
     ] {
         let mut cluster = Cluster::new();
         assert!(!is_expensive(&cluster, write), "{plural}");
-        cluster.create(plural, large("default", object));
+        cluster.create(plural, with_large_annotation("default", object));
         assert!(is_expensive(&cluster, write), "{plural}");
     }
 }
@@ -47,7 +47,7 @@ fn the_total_size_of_priority_classes_is_limited() {
     let class = |n: usize| {
         post(
             "priorityclasses",
-            large(&format!("c{n}"), json!({"value": 1})),
+            with_large_annotation(&format!("c{n}"), json!({"value": 1})),
         )
     };
     let refused = (0..6).find_map(|n| cluster.send(&class(n)).err()).unwrap();
@@ -55,7 +55,7 @@ fn the_total_size_of_priority_classes_is_limited() {
 }
 
 #[test]
-fn containers_times_limit_ranges_is_limited() {
+fn a_pod_with_many_containers_is_refused_if_the_limit_ranges_are_large() {
     let mut cluster = Cluster::new();
     let defaults: Value = (0..500).map(|n| (format!("a/{n}"), json!("1"))).collect();
     let limits = json!([{"type": "Container", "default": defaults}]);
@@ -63,11 +63,11 @@ fn containers_times_limit_ranges_is_limited() {
         "limitranges",
         json!({"metadata": {"name": "l"}, "spec": {"limits": limits}}),
     );
-    let mut wide = pod("p");
-    wide["spec"]["containers"] = vec![json!({"name": "c"}); 500].into();
-    let wide = post("pods", wide);
-    assert!(is_expensive(&cluster, &wide));
-    let refused = cluster.send(&wide).unwrap_err();
+    let mut large_pod = pod("p");
+    large_pod["spec"]["containers"] = vec![json!({"name": "c"}); 500].into();
+    let create_pod = post("pods", large_pod);
+    assert!(is_expensive(&cluster, &create_pod));
+    let refused = cluster.send(&create_pod).unwrap_err();
     assert!(
         refused.message.contains("500 containers are too many"),
         "{refused}"
@@ -75,14 +75,15 @@ fn containers_times_limit_ranges_is_limited() {
 }
 
 #[test]
-fn a_write_does_not_count_many_pods_for_a_new_quota() {
+fn a_write_is_refused_if_it_would_have_to_count_large_pods_for_a_new_quota() {
     let mut cluster = Cluster::new();
-    cluster.create("pods", large("a", pod("a")));
-    cluster.create("pods", large("b", pod("b")));
+    cluster.create("pods", with_large_annotation("a", pod("a")));
+    cluster.create("pods", with_large_annotation("b", pod("b")));
     let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "9"}}});
     cluster.create("resourcequotas", quota);
     let new_pod = post("pods", pod("c"));
     assert_eq!(cluster.send(&new_pod).unwrap_err().code, 429);
+    // The quota controller has now counted the pods.
     let status = json!({"status": {"used": {"pods": "2"}}});
     cluster
         .send(&merge("resourcequotas", "q/status", status))
@@ -90,7 +91,7 @@ fn a_write_does_not_count_many_pods_for_a_new_quota() {
     cluster.send(&new_pod).unwrap();
 }
 
-/// A policy for Secrets.
+/// An admission policy that matches all writes of Secrets.
 fn policy(name: &str, mut spec: Value) -> Value {
     spec["matchConstraints"] = json!({"resourceRules": [secrets_rule()]});
     json!({"metadata": {"name": name}, "spec": spec})
@@ -103,7 +104,7 @@ fn secrets_rule() -> Value {
 #[test]
 fn the_memory_of_all_expressions_is_limited() {
     let mut cluster = Cluster::new();
-    // Each rule counts as 256 KiB.
+    // Each rule has a regular expression that counts as 256 KiB of memory.
     let rules = vec![json!({"expression": "''.matches('(a{99}){50}')"}); 100];
     let policy = |name| policy(name, json!({"validations": rules}));
     let policies = "validatingadmissionpolicies";
@@ -117,7 +118,7 @@ fn new_secret() -> Request {
 }
 
 /// Creates bindings of the validating policy `p`.
-fn bind(cluster: &mut Cluster, count: usize, mut spec: Value) {
+fn create_bindings(cluster: &mut Cluster, count: usize, mut spec: Value) {
     spec["policyName"] = json!("p");
     for n in 0..count {
         let binding = json!({"metadata": {"name": format!("b{n}")}, "spec": spec});
@@ -133,12 +134,12 @@ fn warnings_of_policies_are_limited() {
         "validatingadmissionpolicies",
         policy("p", json!({"validations": rules})),
     );
-    bind(&mut cluster, 2, json!({"validationActions": ["Warn"]}));
+    create_bindings(&mut cluster, 2, json!({"validationActions": ["Warn"]}));
     assert_eq!(cluster.send(&new_secret()).unwrap().warnings.len(), 32);
 }
 
 #[test]
-fn reading_parameters_costs_steps() {
+fn reading_policy_parameters_uses_up_the_evaluation_budget() {
     let mut cluster = Cluster::new();
     let data = json!({"a": "a".repeat(1_000_000)});
     cluster.create(
@@ -148,7 +149,7 @@ fn reading_parameters_costs_steps() {
     let spec = json!({"validations": [{"expression": "true"}], "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"}});
     cluster.create("validatingadmissionpolicies", policy("p", spec));
     let reference = json!({"name": "m", "parameterNotFoundAction": "Deny"});
-    bind(
+    create_bindings(
         &mut cluster,
         100,
         json!({"validationActions": ["Deny"], "paramRef": reference}),
@@ -158,17 +159,17 @@ fn reading_parameters_costs_steps() {
 }
 
 #[test]
-fn a_policy_for_one_name_makes_a_creation_expensive() {
+fn a_policy_limited_by_resource_names_still_makes_a_creation_expensive() {
     let mut cluster = Cluster::new();
     let mut policy = policy("p", json!({"validations": [{"expression": "true"}]}));
     policy["spec"]["matchConstraints"]["resourceRules"][0]["resourceNames"] = json!(["s"]);
     cluster.create("validatingadmissionpolicies", policy);
-    bind(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
+    create_bindings(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
     assert!(is_expensive(&cluster, &new_secret()));
 }
 
 #[test]
-fn the_copies_for_webhooks_are_limited() {
+fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
     let mut cluster = Cluster::new();
     let hook = |n: usize| {
         json!({"name": format!("h{n}.a.b"), "clientConfig": {"url": "https://a/"}, "rules": [secrets_rule()],
@@ -179,18 +180,20 @@ fn the_copies_for_webhooks_are_limited() {
         "validatingwebhookconfigurations",
         json!({"metadata": {"name": "w"}, "webhooks": hooks}),
     );
-    let mut ask = |bytes: usize| {
+    let mut count_webhook_calls = |bytes: usize| {
         let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "a".repeat(bytes)}});
         let mut request = post("secrets", secret);
+        // No webhook has answered yet.
         request.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
         assert!(is_expensive(&cluster, &request));
-        let mut stamp = Stamp {
+        let mut inputs = PlanInputs {
             now: cluster.now,
             entropy: &mut cluster.entropy,
             pod_security: cluster.pod_security,
         };
-        questions(&cluster.store.view(), &request, &mut stamp).map(|all| all.len())
+        questions(&cluster.store.view(), &request, &mut inputs).map(|all| all.len())
     };
-    assert!(ask(600_000).unwrap() < 100);
-    assert_eq!(ask(1_000_000).unwrap_err().code, 413);
+    // Only some of the 1,000 webhooks are called at once. A Secret whose copies would take too much memory is refused.
+    assert!(count_webhook_calls(600_000).unwrap() < 100);
+    assert_eq!(count_webhook_calls(1_000_000).unwrap_err().code, 413);
 }

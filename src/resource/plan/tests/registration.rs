@@ -7,23 +7,26 @@ use crate::resource::limits::ITEMS_MAX;
 #[test]
 fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     let mut cluster = Cluster::new();
-    let node = |id: &str| {
-        let annotations = json!({INCARNATION: id, CONTACT: "{}", "a": id});
+    let node = |incarnation: &str| {
+        let annotations = json!({INCARNATION: incarnation, CONTACT: "{}", "a": incarnation});
         json!({"metadata": {"name": "n1", "annotations": annotations}})
     };
     let stored_annotations =
         |cluster: &Cluster| cluster.get("nodes", "n1").unwrap()["metadata"]["annotations"].clone();
     // A user restores the Node from a backup, before the node's machine has registered again.
-    let restored = cluster.send(&post("nodes", node("01"))).unwrap();
-    assert_eq!(restored.warnings.len(), 2);
+    let restore_reply = cluster.send(&post("nodes", node("01"))).unwrap();
+    assert_eq!(restore_reply.warnings.len(), 2);
     assert_eq!(stored_annotations(&cluster), json!({"a": "01"}));
     let mut registration = put("nodes", "n1", node("02"));
     registration.user = REGISTRAR.to_owned();
     assert!(cluster.send(&registration).unwrap().warnings.is_empty());
     let registered = stored_annotations(&cluster);
     assert_eq!(registered[INCARNATION], "02");
-    let replaced = cluster.send(&put("nodes", "n1", node("03"))).unwrap();
-    assert!(replaced.warnings[0].contains(INCARNATION), "{replaced:?}");
+    let client_reply = cluster.send(&put("nodes", "n1", node("03"))).unwrap();
+    assert!(
+        client_reply.warnings[0].contains(INCARNATION),
+        "{client_reply:?}"
+    );
     assert_eq!(
         stored_annotations(&cluster),
         json!({INCARNATION: "02", CONTACT: "{}", "a": "03"})
@@ -41,8 +44,8 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
 fn a_client_cannot_prevent_a_node_from_registering() {
     let mut cluster = Cluster::new();
     cluster.create("nodes", json!({"metadata": {"name": "n1"}}));
-    let negative = json!({"status": {"allocatable": {"evil.example/x": "-1"}}});
-    let refused = cluster.send(&merge("nodes", "n1/status", negative));
+    let negative_allocatable = json!({"status": {"allocatable": {"evil.example/x": "-1"}}});
+    let refused = cluster.send(&merge("nodes", "n1/status", negative_allocatable));
     let refused = refused.unwrap_err();
     assert!(refused.message.contains("evil.example/x"), "{refused}");
     // The client sets the maximum number of labels. The control plane must still be able to add its own labels.
@@ -56,8 +59,8 @@ fn a_client_cannot_prevent_a_node_from_registering() {
             json!({"metadata": {"labels": labels}}),
         ))
         .unwrap();
-    let more = json!({"metadata": {"labels": {"kubernetes.io/hostname": "n1"}}});
-    let mut registration = merge("nodes", "n1", more);
+    let hostname_label = json!({"metadata": {"labels": {"kubernetes.io/hostname": "n1"}}});
+    let mut registration = merge("nodes", "n1", hostname_label);
     assert_eq!(cluster.send(&registration).unwrap_err().code, 422);
     registration.user = REGISTRAR.to_owned();
     cluster.send(&registration).unwrap();

@@ -1,4 +1,4 @@
-//! The subresource `resize` of pods.
+//! Tests the subresource `resize` of pods.
 
 use serde_json::{Value, json};
 
@@ -21,9 +21,9 @@ fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
     burstable["spec"]["containers"][0]["resources"] =
         json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2", "example.com/gpu": "1"}});
     cluster.create("pods", burstable);
-    let mut more = container_with(&json!({"cpu": "1500m"}), &json!({"memory": "1Gi"}));
-    more["image"] = json!("other:1");
-    let resized = body(&cluster.send(&resize(&more)).unwrap());
+    let mut larger_container = container_with(&json!({"cpu": "1500m"}), &json!({"memory": "1Gi"}));
+    larger_container["image"] = json!("other:1");
+    let resized = body(&cluster.send(&resize(&larger_container)).unwrap());
     let container = &resized["spec"]["containers"][0];
     assert_eq!(resized["metadata"]["generation"], 2);
     assert_eq!(container["resources"]["requests"]["cpu"], "1500m");
@@ -32,14 +32,15 @@ fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
         container["image"], "other:1",
         "a resize should not change the image"
     );
-    let refused = [
+    // In order: a removed limit, a changed GPU count, a request above its limit, a new QoS class, a new container.
+    let invalid_containers = [
         container_with(&json!({}), &json!({"cpu": null})),
         container_with(&json!({}), &json!({"example.com/gpu": "2"})),
         container_with(&json!({"cpu": "3"}), &json!({})),
         container_with(&json!({"cpu": "2", "memory": "1Gi"}), &json!({})),
         json!({"name": "another", "image": "i:1"}),
     ];
-    for container in refused {
+    for container in invalid_containers {
         let refused = cluster.send(&resize(&container));
         assert_eq!(refused.unwrap_err().code, 422, "{container}");
     }
@@ -48,9 +49,9 @@ fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
 #[test]
 fn an_increase_counts_against_the_quota() {
     let mut cluster = Cluster::new();
-    let mut small = pod("p");
-    small["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
-    cluster.create("pods", small);
+    let mut small_pod = pod("p");
+    small_pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
+    cluster.create("pods", small_pod);
     cluster.create(
         "resourcequotas",
         json!({"metadata": {"name": "q"}, "spec": {"hard": {"requests.cpu": "2"}}}),
@@ -65,9 +66,10 @@ fn an_increase_counts_against_the_quota() {
 #[test]
 fn pod_level_resources_grow_only_if_the_pod_had_them() {
     let mut cluster = Cluster::new();
-    let mut shared = pod("p");
-    shared["spec"]["resources"] = json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});
-    cluster.create("pods", shared);
+    let mut pod_with_resources = pod("p");
+    pod_with_resources["spec"]["resources"] =
+        json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});
+    cluster.create("pods", pod_with_resources);
     let resize = |name: &str, resources: Value| {
         let verb = Verb::Patch(
             PatchType::StrategicMerge,
@@ -81,13 +83,14 @@ fn pod_level_resources_grow_only_if_the_pod_had_them() {
         resources,
         json!({"requests": {"cpu": "1500m"}, "limits": {"cpu": "2"}})
     );
-    for refused in [
+    // In order: a request above its limit, a removed limit, a new QoS class.
+    for invalid_resources in [
         json!({"requests": {"cpu": "3"}}),
         json!({"limits": {"cpu": null}}),
         json!({"requests": {"cpu": "2", "memory": "1Gi"}, "limits": {"memory": "1Gi"}}),
     ] {
-        let answer = cluster.send(&resize("p", refused.clone()));
-        assert_eq!(answer.unwrap_err().code, 422, "{refused}");
+        let answer = cluster.send(&resize("p", invalid_resources.clone()));
+        assert_eq!(answer.unwrap_err().code, 422, "{invalid_resources}");
     }
     cluster.create("pods", pod("q"));
     let refused = cluster.send(&resize("q", json!({"requests": {"cpu": "1"}})));

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::resource::plan::allocation::{ADDRESSES, NODE_PORTS, allocated_keys, port_key};
+use crate::resource::plan::allocation::{
+    ADDRESS_KEY_PREFIX, NODE_PORT_KEY_PREFIX, allocated_keys, port_key,
+};
 
 const SERVICE_CIDRS: &str = "servicecidrs";
 
@@ -15,7 +17,7 @@ fn service(name: &str, spec: Value) -> Value {
     object
 }
 
-fn refusal(cluster: &mut Cluster, object: Value) -> String {
+fn validation_error(cluster: &mut Cluster, object: Value) -> String {
     let status = cluster.send(&post("services", object)).unwrap_err();
     assert_eq!(status.code, 422, "{status}");
     status.message
@@ -30,10 +32,10 @@ fn a_service_gets_an_address_and_releases_it_on_deletion() {
     assert_eq!(created["spec"]["clusterIPs"], json!([address]));
     assert_eq!(created["spec"]["ipFamilies"], json!(["IPv4"]));
     assert_eq!(created["spec"]["ipFamilyPolicy"], "SingleStack");
-    let claim = cluster.get("ipaddresses", &address).unwrap();
-    assert_eq!(claim["spec"]["parentRef"]["name"], "a");
+    let ip_address = cluster.get("ipaddresses", &address).unwrap();
+    assert_eq!(ip_address["spec"]["parentRef"]["name"], "a");
     let conflicting = service("b", json!({"clusterIP": address}));
-    let why = refusal(&mut cluster, conflicting.clone());
+    let why = validation_error(&mut cluster, conflicting.clone());
     assert!(
         why.contains("spec.clusterIPs") && why.contains("provided IP is already allocated"),
         "{why}"
@@ -48,8 +50,8 @@ fn a_service_gets_an_address_and_releases_it_on_deletion() {
     assert!(cluster.get("ipaddresses", &address).is_none());
     let created = cluster.create("services", conflicting);
     assert_eq!(created["spec"]["clusterIP"], json!(address));
-    let outside = service("c", json!({"clusterIP": "10.44.0.1"}));
-    assert!(refusal(&mut cluster, outside).contains("not in a range"));
+    let outside_range = service("c", json!({"clusterIP": "10.44.0.1"}));
+    assert!(validation_error(&mut cluster, outside_range).contains("not in a range"));
 }
 
 #[test]
@@ -70,14 +72,17 @@ fn node_ports_are_allocated_requested_and_released() {
         "b",
         json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}),
     );
-    let why = refusal(&mut cluster, conflicting.clone());
+    let why = validation_error(&mut cluster, conflicting.clone());
     let expected = format!(
         "spec.ports[0].nodePort: Invalid value: {port}: provided port is already allocated"
     );
     assert!(why.contains(&expected), "{why}");
-    let low = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 80}]});
-    assert!(refusal(&mut cluster, service("b", low)).contains("valid ports is 30000-32767"));
-    // The same manifest again changes nothing.
+    let port_below_range = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 80}]});
+    assert!(
+        validation_error(&mut cluster, service("b", port_below_range))
+            .contains("valid ports is 30000-32767")
+    );
+    // Sending the same manifest again changes nothing.
     let again = cluster.send(&put("services", "dns", service("dns", dns)));
     assert_eq!(body(&again.unwrap()), created);
     let change = merge("services", "dns", json!({"spec": {"type": "ClusterIP"}}));
@@ -98,7 +103,8 @@ fn changing_the_service_type_releases_or_allocates_addresses_and_ports() {
         assert_eq!(external["spec"].get(field), None, "{field}");
     }
     assert!(cluster.get("ipaddresses", address).is_none());
-    let node_port_count = |cluster: &Cluster| cluster.store.view().range(NODE_PORTS).count();
+    let node_port_count =
+        |cluster: &Cluster| cluster.store.view().range(NODE_PORT_KEY_PREFIX).count();
     assert_eq!(node_port_count(&cluster), 0);
     let change = json!({"spec": {"type": "NodePort", "externalName": null}});
     let restored = body(&cluster.send(&merge("services", "a", change)).unwrap());
@@ -128,24 +134,24 @@ fn a_load_balancer_gets_a_health_check_port() {
 #[test]
 fn a_dual_stack_service_needs_an_ipv4_and_an_ipv6_range() {
     let mut cluster = Cluster::new();
-    let both = json!({"ipFamilyPolicy": "RequireDualStack"});
-    let why = refusal(&mut cluster, service("a", both.clone()));
+    let dual_stack = json!({"ipFamilyPolicy": "RequireDualStack"});
+    let why = validation_error(&mut cluster, service("a", dual_stack.clone()));
     assert!(
         why.contains("not configured for dual-stack services"),
         "{why}"
     );
     let ranges = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.50.0.0/24", "fd00::/112"]}});
     cluster.create(SERVICE_CIDRS, ranges);
-    let created = cluster.create("services", service("a", both));
+    let created = cluster.create("services", service("a", dual_stack));
     assert_eq!(created["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]));
     let addresses = created["spec"]["clusterIPs"].as_array().unwrap();
     assert!(addresses[0].as_str().unwrap().starts_with("10.50.0."));
     assert!(addresses[1].as_str().unwrap().starts_with("fd00::"));
-    let second = addresses[1].as_str().unwrap();
-    let single = json!({"spec": {"ipFamilyPolicy": "SingleStack"}});
-    let changed = body(&cluster.send(&merge("services", "a", single)).unwrap());
+    let ipv6_address = addresses[1].as_str().unwrap();
+    let single_stack = json!({"spec": {"ipFamilyPolicy": "SingleStack"}});
+    let changed = body(&cluster.send(&merge("services", "a", single_stack)).unwrap());
     assert_eq!(changed["spec"]["clusterIPs"], json!([addresses[0]]));
-    assert!(cluster.get("ipaddresses", second).is_none());
+    assert!(cluster.get("ipaddresses", ipv6_address).is_none());
     let headless = cluster.create("services", service("b", json!({"clusterIP": "None"})));
     assert_eq!(headless["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]));
 }
@@ -172,15 +178,15 @@ fn action() -> impl Strategy<Value = (u8, u8, u8)> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Clients plan on a state that other clients change meanwhile. Afterwards every address and port of a Service is
-    /// claimed exactly once, and there are no other claims.
+    /// In each round, several requests are planned on the same state and then committed. Afterwards each address and
+    /// port of a Service has exactly one allocation record in the store, and there are no other such records.
     #[test]
-    fn no_two_services_share_an_address(actions in prop::collection::vec(prop::collection::vec(action(), 1..4), 1..20)) {
+    fn no_two_services_share_an_address(rounds in prop::collection::vec(prop::collection::vec(action(), 1..4), 1..20)) {
         let mut cluster = Cluster::new();
         let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.50.0.0/29"]}});
         cluster.create(SERVICE_CIDRS, range);
-        for concurrent in actions {
-            let requests = concurrent.into_iter().map(|(operation, index, number)| {
+        for concurrent_actions in rounds {
+            let requests = concurrent_actions.into_iter().map(|(operation, index, number)| {
                 let name = format!("s{index}");
                 let address = format!("10.50.0.{number}");
                 let port = 30_000 + i64::from(number);
@@ -199,17 +205,17 @@ proptest! {
             }
             let view = cluster.store.view();
             let kind = kind_of("services");
-            let mut claimed = BTreeMap::new();
+            let mut owners = BTreeMap::new();
             for (key, record) in view.range("services/") {
                 let object: Value = serde_json::from_slice(&record.value).unwrap();
-                for claim in allocated_keys(kind, &object) {
-                    let other = claimed.insert(claim.clone(), key.to_owned());
-                    prop_assert!(other.is_none(), "{claim} is allocated to both {key} and {other:?}");
+                for allocation_key in allocated_keys(kind, &object) {
+                    let other = owners.insert(allocation_key.clone(), key.to_owned());
+                    prop_assert!(other.is_none(), "{allocation_key} is allocated to both {key} and {other:?}");
                 }
             }
-            let stored = view.range(ADDRESSES).chain(view.range(NODE_PORTS));
+            let stored = view.range(ADDRESS_KEY_PREFIX).chain(view.range(NODE_PORT_KEY_PREFIX));
             let stored: Vec<String> = stored.map(|(key, _)| key.to_owned()).collect();
-            prop_assert_eq!(stored, claimed.into_keys().collect::<Vec<_>>());
+            prop_assert_eq!(stored, owners.into_keys().collect::<Vec<_>>());
         }
     }
 }

@@ -10,26 +10,26 @@ fn a_status_write_changes_only_the_status() {
     sent["spec"]["replicas"] = json!(9);
     sent["metadata"]["labels"] = json!({"a": "b"});
     sent["status"] = json!({"replicas": 1, "observedGeneration": 1});
-    let new = body(
+    let updated = body(
         &cluster
             .send(&put("deployments", "web/status", sent))
             .unwrap(),
     );
     assert_eq!(
-        new["status"],
+        updated["status"],
         json!({"replicas": 1, "observedGeneration": 1})
     );
-    assert_eq!(new["spec"], created["spec"]);
-    assert_eq!(new["metadata"]["generation"], 1);
-    assert!(new["metadata"].get("labels").is_none());
+    assert_eq!(updated["spec"], created["spec"]);
+    assert_eq!(updated["metadata"]["generation"], 1);
+    assert!(updated["metadata"].get("labels").is_none());
     let patch = merge(
         "deployments",
         "web/status",
         json!({"status": {"replicas": 2}}),
     );
-    let new = body(&cluster.send(&patch).unwrap());
+    let updated = body(&cluster.send(&patch).unwrap());
     assert_eq!(
-        new["status"],
+        updated["status"],
         json!({"replicas": 2, "observedGeneration": 1})
     );
     assert!(
@@ -39,41 +39,41 @@ fn a_status_write_changes_only_the_status() {
 }
 
 #[test]
-fn an_emptied_status_equals_that_of_a_new_object() {
+fn a_cleared_status_equals_the_status_of_a_new_object() {
     let mut cluster = Cluster::new();
-    let job = json!({"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "a", "image": "i"}]}}}});
-    let job =
-        json!({"metadata": {"name": "c"}, "spec": {"schedule": "0 0 1 1 *", "jobTemplate": job}});
-    let created = cluster.create("cronjobs", job);
-    let mut change = |status: Value| {
-        let change = merge("cronjobs", "c/status", json!({ "status": status }));
-        body(&cluster.send(&change).unwrap())["status"].take()
+    let job_template = json!({"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "a", "image": "i"}]}}}});
+    let cron_job = json!({"metadata": {"name": "c"}, "spec": {"schedule": "0 0 1 1 *", "jobTemplate": job_template}});
+    let created = cluster.create("cronjobs", cron_job);
+    let mut set_status = |status: Value| {
+        let patch = merge("cronjobs", "c/status", json!({ "status": status }));
+        body(&cluster.send(&patch).unwrap())["status"].take()
     };
-    assert!(change(json!({"lastScheduleTime": "2026-01-01T00:00:00Z"})) != created["status"]);
-    assert_eq!(change(Value::Null), created["status"]);
+    assert!(set_status(json!({"lastScheduleTime": "2026-01-01T00:00:00Z"})) != created["status"]);
+    assert_eq!(set_status(Value::Null), created["status"]);
 }
 
 #[test]
-fn a_client_cannot_set_a_node_local_pod_address() {
+fn a_client_cannot_set_a_loopback_or_link_local_pod_address() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
-    let change = |status: Value| merge("pods", "p/status", json!({ "status": status }));
+    let set_status = |status: Value| merge("pods", "p/status", json!({ "status": status }));
     for address in ["127.0.0.1", "169.254.169.254", "localhost"] {
         for status in [
             json!({"podIP": address}),
             json!({"podIPs": [{"ip": address}]}),
         ] {
-            assert_eq!(cluster.send(&change(status)).unwrap_err().code, 422);
+            assert_eq!(cluster.send(&set_status(status)).unwrap_err().code, 422);
         }
     }
-    let reported = Request {
+    // A node may report such an address. A client's later write is accepted if it leaves the address unchanged.
+    let from_node = Request {
         user: crate::resource::cache::nodes::REGISTRAR.to_owned(),
-        ..change(json!({"podIP": "127.0.0.1"}))
+        ..set_status(json!({"podIP": "127.0.0.1"}))
     };
-    cluster.send(&reported).unwrap();
-    cluster.send(&change(json!({"message": "m"}))).unwrap();
+    cluster.send(&from_node).unwrap();
+    cluster.send(&set_status(json!({"message": "m"}))).unwrap();
     cluster
-        .send(&change(json!({"podIP": "10.42.0.9"})))
+        .send(&set_status(json!({"podIP": "10.42.0.9"})))
         .unwrap();
 }
 
@@ -93,10 +93,10 @@ fn a_status_with_another_uid_or_a_wrong_type_is_refused() {
             .code,
         409
     );
-    let wrong = merge("pods", "p/status", json!({"status": {"phase": 1}}));
+    let with_wrong_type = merge("pods", "p/status", json!({"status": {"phase": 1}}));
     assert_eq!(
         cluster
-            .send(&wrong)
+            .send(&with_wrong_type)
             .expect_err("the phase must be a string")
             .code,
         422
@@ -119,16 +119,16 @@ fn scale_reads_and_writes_replicas() {
     let mut sent = scale;
     sent["spec"]["replicas"] = json!(4);
     let request = put("deployments", "web/scale", sent);
-    let answer = body(&cluster.send(&request).unwrap());
+    let reply = body(&cluster.send(&request).unwrap());
     assert_eq!(
-        (&answer["kind"], &answer["spec"]["replicas"]),
+        (&reply["kind"], &reply["spec"]["replicas"]),
         (&json!("Scale"), &json!(4))
     );
     let stored = cluster.get("deployments", "web").unwrap();
     assert_eq!(stored["spec"]["replicas"], 4);
     assert_eq!(stored["metadata"]["generation"], 2);
     assert_eq!(
-        answer["metadata"]["resourceVersion"],
+        reply["metadata"]["resourceVersion"],
         stored["metadata"]["resourceVersion"]
     );
     assert_eq!(
@@ -151,10 +151,10 @@ fn scale_reads_and_writes_replicas() {
         status.message,
         "Scale.autoscaling \"web\" is invalid: spec.replicas: Invalid value: -1: must be greater than or equal to 0"
     );
-    let absent = merge("deployments", "api/scale", json!({"spec": {"replicas": 1}}));
+    let for_missing_object = merge("deployments", "api/scale", json!({"spec": {"replicas": 1}}));
     assert_eq!(
         cluster
-            .send(&absent)
+            .send(&for_missing_object)
             .expect_err("the object does not exist")
             .code,
         404
@@ -167,7 +167,7 @@ fn binding(target: Value) -> Request {
 }
 
 #[test]
-fn a_pod_is_bound_once() {
+fn a_pod_can_be_bound_only_once() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     let status = cluster
@@ -251,8 +251,8 @@ fn an_eviction_deletes_the_pod_with_a_grace_period() {
         let object = json!({"metadata": {"name": "p"}, "deleteOptions": options});
         request("pods", Some("p/eviction"), Verb::Create(object))
     };
-    let dry = evict(json!({"dryRun": ["All"]}));
-    assert_eq!(cluster.send(&dry).unwrap().code, 201);
+    let dry_run = evict(json!({"dryRun": ["All"]}));
+    assert_eq!(cluster.send(&dry_run).unwrap().code, 201);
     assert!(
         cluster.get("pods", "p").unwrap()["metadata"]
             .get("deletionTimestamp")
@@ -267,11 +267,11 @@ fn an_eviction_deletes_the_pod_with_a_grace_period() {
     );
     let marked = cluster.get("pods", "p").unwrap();
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 7);
-    let other = json!({"metadata": {"name": "q"}});
-    let other = request("pods", Some("p/eviction"), Verb::Create(other));
+    let for_other_pod = json!({"metadata": {"name": "q"}});
+    let for_other_pod = request("pods", Some("p/eviction"), Verb::Create(for_other_pod));
     assert_eq!(
         cluster
-            .send(&other)
+            .send(&for_other_pod)
             .expect_err("the body names another pod")
             .code,
         400
@@ -282,12 +282,12 @@ fn an_eviction_deletes_the_pod_with_a_grace_period() {
 fn finalize_does_not_remove_a_namespace_that_is_not_terminating() {
     let mut cluster = Cluster::new();
     let sent = json!({"metadata": {"name": "default"}, "spec": {"finalizers": []}});
-    let new = body(
+    let updated = body(
         &cluster
             .send(&put("namespaces", "default/finalize", sent))
             .unwrap(),
     );
-    assert_eq!(new["spec"], json!({}));
+    assert_eq!(updated["spec"], json!({}));
     assert!(cluster.get("namespaces", "default").is_some());
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::resource::plan::{OBJECT_BYTES_MAX, STATUS_RESERVE_BYTES};
 
 #[test]
-fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
+fn a_spec_change_increases_the_generation_and_keeps_uid_creation_time_and_status() {
     let mut cluster = Cluster::new();
     let created = cluster.create("deployments", deployment("web"));
     let mut sent = deployment("web");
@@ -13,23 +13,23 @@ fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
     sent["spec"]["replicas"] = json!(3);
     sent["status"] = json!({"replicas": 3});
     let reply = cluster.send(&put("deployments", "web", sent)).unwrap();
-    let new = body(&reply);
+    let updated = body(&reply);
     assert_eq!(reply.code, 200);
-    assert_eq!(new["metadata"]["generation"], 2);
+    assert_eq!(updated["metadata"]["generation"], 2);
     for field in ["uid", "creationTimestamp"] {
         assert_eq!(
-            new["metadata"][field], created["metadata"][field],
+            updated["metadata"][field], created["metadata"][field],
             "{field}"
         );
     }
-    assert_eq!(new["spec"]["replicas"], 3);
-    assert_eq!(new["status"], json!({}));
-    assert_eq!(Some(new.clone()), cluster.get("deployments", "web"));
-    let mut labelled = new;
+    assert_eq!(updated["spec"]["replicas"], 3);
+    assert_eq!(updated["status"], json!({}));
+    assert_eq!(Some(updated.clone()), cluster.get("deployments", "web"));
+    let mut labelled = updated;
     labelled["metadata"]["labels"] = json!({"a": "c"});
-    let newer = body(&cluster.send(&put("deployments", "web", labelled)).unwrap());
+    let relabelled = body(&cluster.send(&put("deployments", "web", labelled)).unwrap());
     assert_eq!(
-        newer["metadata"]["generation"], 2,
+        relabelled["metadata"]["generation"], 2,
         "a label change should not increase the generation"
     );
 }
@@ -45,7 +45,8 @@ fn a_clients_annotation_change_increases_the_generation_of_a_deployment() {
         body(&cluster.send(&request).unwrap())["metadata"]["generation"].clone()
     };
     assert_eq!(annotate("alice", "b"), 2);
-    // The controller stores its revision in an annotation. That write must not increase the generation.
+    // The Deployment controller stores the rollout's revision in an annotation. That write must not increase the
+    // generation.
     assert_eq!(annotate("system:kagero:controller", "c"), 2);
 }
 
@@ -67,9 +68,9 @@ fn an_unchanged_object_keeps_its_revision() {
 fn an_outdated_revision_or_another_uid_is_a_conflict() {
     let mut cluster = Cluster::new();
     let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
-    let mut newer = created.clone();
-    newer["data"] = json!({"a": "1"});
-    let request = put("configmaps", "c", newer.clone());
+    let mut changed = created.clone();
+    changed["data"] = json!({"a": "1"});
+    let request = put("configmaps", "c", changed.clone());
     assert!(
         !cluster.plan(&request).unwrap().retry_on_conflict,
         "a write that names a revision should not be retried"
@@ -84,26 +85,26 @@ fn an_outdated_revision_or_another_uid_is_a_conflict() {
         "Operation cannot be fulfilled on configmaps \"c\": the object has been modified; please apply your \
          changes to the latest version and try again"
     );
-    newer["metadata"]["resourceVersion"] = json!("");
-    newer["data"] = json!({"a": "2"});
-    let request = put("configmaps", "c", newer.clone());
+    changed["metadata"]["resourceVersion"] = json!("");
+    changed["data"] = json!({"a": "2"});
+    let request = put("configmaps", "c", changed.clone());
     assert!(
         cluster.plan(&request).unwrap().retry_on_conflict,
         "a write that names no revision should be retried"
     );
     cluster.send(&request).unwrap();
-    newer["metadata"]["uid"] = json!("another");
+    changed["metadata"]["uid"] = json!("another");
     let status = cluster
-        .send(&put("configmaps", "c", newer.clone()))
+        .send(&put("configmaps", "c", changed.clone()))
         .expect_err("the UID does not match");
     assert!(
         status.code == 409 && status.message.contains("UID in precondition: another"),
         "{status}"
     );
-    newer["metadata"] = json!({"name": "c", "resourceVersion": "new"});
+    changed["metadata"] = json!({"name": "c", "resourceVersion": "new"});
     assert_eq!(
         cluster
-            .send(&put("configmaps", "c", newer))
+            .send(&put("configmaps", "c", changed))
             .expect_err("the revision is not a number")
             .code,
         422
@@ -149,10 +150,10 @@ fn the_error_names_a_changed_immutable_field() {
     let mut created = cluster.create("pods", pod("p"));
     created["spec"]["containers"][0]["image"] = json!("i:2");
     let created = body(&cluster.send(&put("pods", "p", created)).unwrap());
-    let mut moved = created;
-    moved["spec"]["nodeName"] = json!("n1");
+    let mut with_node_name = created;
+    with_node_name["spec"]["nodeName"] = json!("n1");
     let status = cluster
-        .send(&put("pods", "p", moved))
+        .send(&put("pods", "p", with_node_name))
         .expect_err("an update cannot set nodeName");
     assert!(
         status
@@ -212,11 +213,11 @@ fn a_namespace_keeps_its_finalizers_and_its_label() {
     let mut cluster = Cluster::new();
     let sent =
         json!({"metadata": {"name": "default", "labels": {"a": "b"}}, "spec": {"finalizers": []}});
-    let new = body(&cluster.send(&put("namespaces", "default", sent)).unwrap());
-    assert_eq!(new["spec"]["finalizers"], json!(["kubernetes"]));
-    assert_eq!(new["status"]["phase"], "Active");
+    let updated = body(&cluster.send(&put("namespaces", "default", sent)).unwrap());
+    assert_eq!(updated["spec"]["finalizers"], json!(["kubernetes"]));
+    assert_eq!(updated["status"]["phase"], "Active");
     assert_eq!(
-        new["metadata"]["labels"],
+        updated["metadata"]["labels"],
         json!({"a": "b", "kubernetes.io/metadata.name": "default"})
     );
 }
@@ -229,6 +230,7 @@ fn the_largest_pod_can_get_a_status_and_be_deleted() {
     object["spec"]["containers"][0]["args"] = json!(["x".repeat(OBJECT_BYTES_MAX - 2_000)]);
     cluster.create("pods", object);
     let status = |reason: &str| json!({"status": {"reason": reason, "message": "m".repeat(STATUS_RESERVE_BYTES / 2)}});
+    // Only Kagero's own components may use the extra bytes that are reserved for the status.
     let by_client = merge("pods", "p/status", status("client"));
     assert_eq!(cluster.send(&by_client).unwrap_err().code, 413);
     let by_node = Request {
@@ -250,6 +252,6 @@ fn the_largest_pod_can_get_a_status_and_be_deleted() {
     cluster.send(&shrinking_patch).unwrap();
     let delete = request("pods", Some("p"), Verb::Delete(Deletion::default()));
     cluster.send(&delete).unwrap();
-    let deleted = cluster.get("pods", "p").unwrap();
-    assert!(deleted["metadata"]["deletionTimestamp"].is_string());
+    let terminating = cluster.get("pods", "p").unwrap();
+    assert!(terminating["metadata"]["deletionTimestamp"].is_string());
 }

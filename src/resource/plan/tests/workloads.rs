@@ -3,10 +3,10 @@
 
 use super::*;
 
-/// An object of this kind, with a label.
+/// A valid object of the given workload kind, with the label `group=selected`.
 pub(super) fn object(plural: &str, name: &str) -> Value {
     let mut object = deployment(name);
-    object["metadata"]["labels"] = json!({"of": "me"});
+    object["metadata"]["labels"] = json!({"group": "selected"});
     let spec = &mut object["spec"];
     match plural {
         "jobs" => {
@@ -32,16 +32,17 @@ pub(super) fn object(plural: &str, name: &str) -> Value {
 fn check_status(plural: &str) {
     let mut cluster = Cluster::new();
     let mut created = cluster.create(plural, object(plural, "x"));
-    let condition = |kind: &str| {
-        json!([{"type": kind, "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z",
+    let condition = |variant: &str| {
+        json!([{"type": variant, "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z",
         "reason": "R", "message": "M"}])
     };
+    // The test writes two different statuses, the variants "A" and "B". A CronJob's status has no conditions.
     let has_conditions = plural != "cronjobs";
-    let status = |kind: &str| {
+    let status = |variant: &str| {
         if has_conditions {
-            return json!({ "conditions": condition(kind) });
+            return json!({ "conditions": condition(variant) });
         }
-        json!({"lastScheduleTime": if kind == "A" { "2026-01-01T00:00:00Z" } else { "2026-01-02T00:00:00Z" }})
+        json!({"lastScheduleTime": if variant == "A" { "2026-01-01T00:00:00Z" } else { "2026-01-02T00:00:00Z" }})
     };
     // PodDisruptionBudgets and some workloads require these counts in their status.
     let counts = json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
@@ -54,9 +55,9 @@ fn check_status(plural: &str) {
     let patch = merge(plural, "x/status", json!({ "status": status("B") }));
     let patched = body(&cluster.send(&patch).unwrap());
     let stored = cluster.get(plural, "x").unwrap();
-    for (found, kind) in [(&updated, "A"), (&patched, "B"), (&stored, "B")] {
-        for (field, value) in status(kind).as_object().unwrap() {
-            assert_eq!(found["status"][field], *value, "{plural}");
+    for (result, variant) in [(&updated, "A"), (&patched, "B"), (&stored, "B")] {
+        for (field, value) in status(variant).as_object().unwrap() {
+            assert_eq!(result["status"][field], *value, "{plural}");
         }
     }
 }
@@ -83,7 +84,7 @@ fn check_delete_by_label(plural: &str) {
     let mut cluster = Cluster::new();
     cluster.create(plural, object(plural, "x"));
     let mut other = object(plural, "y");
-    other["metadata"]["labels"] = json!({"of": "others"});
+    other["metadata"]["labels"] = json!({"group": "other"});
     cluster.create(plural, other);
     let patch = merge(
         plural,
@@ -93,7 +94,7 @@ fn check_delete_by_label(plural: &str) {
     cluster.send(&patch).unwrap();
     let (deletion, _) = Deletion::from_options(&json!({"propagationPolicy": "Background"}));
     let verb = Verb::DeleteCollection {
-        label_selector: "of=me,patched=yes".into(),
+        label_selector: "group=selected,patched=yes".into(),
         field_selector: String::new(),
         deletion,
     };
@@ -102,6 +103,7 @@ fn check_delete_by_label(plural: &str) {
     assert!(cluster.get(plural, "y").is_some());
 }
 
+/// Defines one test for each line `test_name: check_function("plural");`.
 macro_rules! conformance {
     ($($id:ident: $check:ident($plural:literal);)+) => {
         $(#[test]
@@ -131,6 +133,7 @@ conformance! {
     deployment_status: check_status("deployments");
 }
 
+/// A PodDisruptionBudget can be created, updated, patched and deleted.
 #[test]
 fn pdb_crud() {
     let mut cluster = Cluster::new();

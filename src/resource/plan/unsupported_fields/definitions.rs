@@ -1,9 +1,9 @@
-//! Lists which fields of CustomResourceDefinitions Kagero supports. [`Fields`] describes the format of an entry.
+//! Lists which fields of CustomResourceDefinitions Kagero supports. [`TypeEntry`] describes the format of an entry.
 
-use super::Fields;
+use super::TypeEntry;
 
 /// Sorted by name, for binary search.
-pub(super) static TYPES: &[Fields] = &[
+pub(super) static TYPES: &[TypeEntry] = &[
     (
         "CustomResourceColumnDefinition",
         "description format jsonPath name priority type",

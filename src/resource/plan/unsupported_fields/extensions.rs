@@ -1,11 +1,12 @@
-//! Lists which fields of webhooks and admission policies Kagero supports. [`Fields`] describes the format of an entry.
+//! Lists which fields of webhooks and admission policies Kagero supports. [`TypeEntry`] describes the format of an entry.
 
-use super::Fields;
+use super::TypeEntry;
 
+/// The top-level fields of all admission policies and their bindings.
 const POLICY_FIELDS: &str = "apiVersion kind metadata spec";
 
 /// Sorted by name, for binary search.
-pub(super) static TYPES: &[Fields] = &[
+pub(super) static TYPES: &[TypeEntry] = &[
     ("ApplyConfiguration", "expression", &[]),
     ("AuditAnnotation", "key valueExpression", &[]),
     ("JSONPatch", "expression", &[]),

@@ -1,22 +1,22 @@
 //! Lists which fields Kagero supports in certificates, in flow control, and in the kinds that it only stores for other
-//! programs. [`Fields`] describes the format of an entry.
+//! programs. [`TypeEntry`] describes the format of an entry.
 
 use super::Handling::Info;
-use super::{Fields, Row, STATUS};
+use super::{FieldRow, STATUS, TypeEntry};
 
 /// The `spec` of a kind that Kagero only stores. A client that creates an object of this kind gets a warning that the
 /// object has no effect (`Rules::no_effect_reason`).
-const SPEC: Row = ("spec", Info("the client is warned that this has no effect"));
+const IGNORED_SPEC: FieldRow = ("spec", Info("the client is warned that this has no effect"));
 
 /// Sorted by name, for binary search.
-pub(super) static TYPES: &[Fields] = &[
+pub(super) static TYPES: &[TypeEntry] = &[
     ("APIService", "apiVersion kind metadata spec", &[STATUS]),
     (
         "APIServiceSpec",
         "caBundle group groupPriorityMinimum insecureSkipTLSVerify version versionPriority",
         &[(
             "service",
-            Info("supported, but the short name of its type is ambiguous"),
+            Info("supported, but its type cannot be listed: another type has the same short name"),
         )],
     ),
     (
@@ -36,11 +36,11 @@ pub(super) static TYPES: &[Fields] = &[
         &[],
     ),
     ("ClusterTrustBundleSpec", "signerName trustBundle", &[]),
-    ("DeviceClass", "apiVersion kind metadata", &[SPEC]),
+    ("DeviceClass", "apiVersion kind metadata", &[IGNORED_SPEC]),
     (
         "DeviceTaintRule",
         "apiVersion kind metadata",
-        &[SPEC, STATUS],
+        &[IGNORED_SPEC, STATUS],
     ),
     (
         "ExemptPriorityLevelConfiguration",
@@ -54,7 +54,7 @@ pub(super) static TYPES: &[Fields] = &[
         "distinguisherMethod matchingPrecedence priorityLevelConfiguration",
         &[(
             "rules",
-            Info("supported, but the short type name Subject is ambiguous"),
+            Info("supported, but its types cannot be listed: RBAC also has a type Subject"),
         )],
     ),
     ("LimitResponse", "queuing type", &[]),
@@ -87,9 +87,17 @@ pub(super) static TYPES: &[Fields] = &[
         "handSize queueLengthLimit queues",
         &[],
     ),
-    ("ResourceClaim", "apiVersion kind metadata", &[SPEC, STATUS]),
-    ("ResourceClaimTemplate", "apiVersion kind metadata", &[SPEC]),
-    ("ResourceSlice", "apiVersion kind metadata", &[SPEC]),
+    (
+        "ResourceClaim",
+        "apiVersion kind metadata",
+        &[IGNORED_SPEC, STATUS],
+    ),
+    (
+        "ResourceClaimTemplate",
+        "apiVersion kind metadata",
+        &[IGNORED_SPEC],
+    ),
+    ("ResourceSlice", "apiVersion kind metadata", &[IGNORED_SPEC]),
     (
         "RuntimeClass",
         "apiVersion handler kind metadata overhead scheduling",
@@ -99,7 +107,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "StorageVersionMigration",
         "apiVersion kind metadata",
-        &[SPEC, STATUS],
+        &[IGNORED_SPEC, STATUS],
     ),
     (
         "VolumeAttributesClass",

@@ -1,12 +1,12 @@
-//! Lists which fields of ResourceQuotas, LimitRanges and autoscalers Kagero supports. [`Fields`] describes the format
+//! Lists which fields of ResourceQuotas, LimitRanges and autoscalers Kagero supports. [`TypeEntry`] describes the format
 //! of an entry.
 
 use super::Handling::{Info, Warned};
 use super::When::NonEmpty;
-use super::{Fields, STATUS};
+use super::{STATUS, TypeEntry};
 
 /// Sorted by name, for binary search.
-pub(super) static TYPES: &[Fields] = &[
+pub(super) static TYPES: &[TypeEntry] = &[
     (
         "ContainerResourceMetricSource",
         "container name target",

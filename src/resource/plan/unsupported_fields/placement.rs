@@ -1,10 +1,10 @@
-//! Lists which scheduling fields Kagero supports. [`Fields`] describes the format of an entry.
+//! Lists which scheduling fields Kagero supports. [`TypeEntry`] describes the format of an entry.
 
-use super::Fields;
 use super::Handling::Info;
+use super::TypeEntry;
 
 /// Sorted by name, for binary search.
-pub(super) static TYPES: &[Fields] = &[
+pub(super) static TYPES: &[TypeEntry] = &[
     ("Affinity", "nodeAffinity podAffinity podAntiAffinity", &[]),
     ("NodeAffinity", AFFINITY_FIELDS, &[]),
     ("NodeSelector", "nodeSelectorTerms", &[]),
@@ -38,4 +38,5 @@ pub(super) static TYPES: &[Fields] = &[
     ("WeightedPodAffinityTerm", "podAffinityTerm weight", &[]),
 ];
 
+/// The fields that `NodeAffinity`, `PodAffinity` and `PodAntiAffinity` share.
 const AFFINITY_FIELDS: &str = "preferredDuringSchedulingIgnoredDuringExecution requiredDuringSchedulingIgnoredDuringExecution";

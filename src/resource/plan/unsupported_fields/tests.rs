@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::walk::fields;
+use super::walk::look_up_type;
 use super::*;
 use crate::resource::kinds::registry::{Kind, Subresource, find, kinds};
 use crate::resource::schema::{self, Type};
@@ -21,7 +21,7 @@ fn warnings(kind: &Kind, object: &Value, before: Option<&Value>) -> Vec<String> 
 fn pod_warnings(spec: Value) -> Vec<String> {
     let kind = find("", "v1", "pods").unwrap();
     let mut object = json!({"spec": spec});
-    (kind.rules.default)(&mut object);
+    (kind.rules.set_defaults)(&mut object);
     warnings(kind, &object, None)
 }
 
@@ -60,7 +60,7 @@ fn an_unsupported_field_is_named_by_its_path() {
     }));
     let paths: Vec<&str> = actual
         .iter()
-        .map(|t| t.split(": ").next().unwrap())
+        .map(|warning| warning.split(": ").next().unwrap())
         .collect();
     assert_eq!(
         paths,
@@ -69,15 +69,15 @@ fn an_unsupported_field_is_named_by_its_path() {
 }
 
 #[test]
-fn served_fields_and_defaults_cause_no_warning() {
-    let supported = [
+fn supported_fields_and_defaults_cause_no_warning() {
+    let supported_containers = [
         json!({"securityContext": {"allowPrivilegeEscalation": true, "seccompProfile": {"type": "RuntimeDefault"}}}),
         json!({"securityContext": {"runAsNonRoot": true, "runAsUser": 7}}),
         json!({"resources": {"limits": {"cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi"}}, "stdinOnce": false}),
         json!({"resizePolicy": [{"resourceName": "cpu", "restartPolicy": "NotRequired"}]}),
         json!({"volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": "None"}]}),
     ];
-    for container in supported {
+    for container in supported_containers {
         assert_eq!(
             container_warnings(container.clone()),
             [""; 0],
@@ -119,46 +119,46 @@ fn templates_are_checked_only_when_they_change() {
 }
 
 /// The types that can be the body of a request: all kinds, their subresources, and `DeleteOptions`.
-fn roots() -> Vec<&'static Type> {
-    let mut roots = vec![schema::root("v1", "DeleteOptions").unwrap()];
+fn request_body_types() -> Vec<&'static Type> {
+    let mut types = vec![schema::root("v1", "DeleteOptions").unwrap()];
     // Skip kinds that are translated to another API version before they are checked.
     for kind in kinds().iter().filter(|kind| kind.translation().is_none()) {
-        roots.push(schema::root(&kind.api_version(), kind.kind).unwrap());
-        // A client sends options in the URL's query, not in the body.
+        types.push(schema::root(&kind.api_version(), kind.kind).unwrap());
+        // Kinds such as `PodExecOptions` are sent in the URL's query, not in the body.
         let has_body = |sub: &&Subresource| !sub.kind.ends_with("Options");
         for sub in kind.subresources.iter().filter(has_body) {
             let slash = if sub.group.is_empty() { "" } else { "/" };
             let version = format!("{}{slash}{}", sub.group, sub.version);
-            roots.push(schema::root(&version, sub.kind).unwrap());
+            types.push(schema::root(&version, sub.kind).unwrap());
         }
     }
-    roots
+    types
 }
 
 /// Compares a type's entry in the table with the type's schema, and returns the mistakes in the entry.
-fn table_errors(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
+fn table_errors(ty: &Type, supported: &str, rows: &[FieldRow]) -> Vec<String> {
     let name = ty.short_name();
-    let served: Vec<&str> = served.split_whitespace().collect();
-    let unsupported: Vec<&str> = rows
+    let supported: Vec<&str> = supported.split_whitespace().collect();
+    let other_fields: Vec<&str> = rows
         .iter()
         .flat_map(|(names, _)| names.split(' '))
         .collect();
     let mut errors = Vec::new();
     for field in ty.fields().iter().map(|field| field.name) {
-        match (served.contains(&field), unsupported.contains(&field)) {
+        match (supported.contains(&field), other_fields.contains(&field)) {
             (false, false) => errors.push(format!("{name}.{field} is not in the table")),
             (true, true) => errors.push(format!("{name}.{field} is listed twice")),
             _ => {}
         }
     }
-    for field in served.iter().chain(&unsupported) {
-        let step = field.split('.').next().unwrap();
-        if ty.field(step).is_none() {
-            errors.push(format!("{name} has no {field}"));
+    for field in supported.iter().chain(&other_fields) {
+        let first_segment = field.split('.').next().unwrap();
+        if ty.field(first_segment).is_none() {
+            errors.push(format!("{name} has no field {field}"));
         }
-        if step != *field && !served.contains(&step) {
+        if first_segment != *field && !supported.contains(&first_segment) {
             errors.push(format!(
-                "{name}.{step} is not served, so {field} must not be listed"
+                "{name}.{first_segment} is not supported, so {field} must not be listed"
             ));
         }
     }
@@ -167,20 +167,22 @@ fn table_errors(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
 
 #[test]
 fn every_field_of_every_kind_is_supported_or_reported() {
-    let mut unvisited = roots();
+    let mut unvisited = request_body_types();
     let (mut seen, mut errors) = (BTreeMap::new(), Vec::new());
     while let Some(ty) = unvisited.pop() {
         let name = ty.short_name();
         if let Some(other) = seen.insert(name, ty) {
-            // The table cannot distinguish types with the same short name.
+            // The table cannot distinguish types with the same short name, so such types must have the same fields.
             let names = |ty: &Type| ty.fields().iter().map(|f| f.name).collect::<Vec<_>>();
             assert_eq!(names(other), names(ty), "{} and {}", other.name, ty.name);
             continue;
         }
-        let (served, rows) = fields(ty);
-        errors.extend(table_errors(ty, served, rows));
-        let served = served.split_whitespace().filter_map(|name| ty.field(name));
-        unvisited.extend(served.filter_map(|field| field.shape.object()));
+        let (supported, rows) = look_up_type(ty);
+        errors.extend(table_errors(ty, supported, rows));
+        let supported = supported
+            .split_whitespace()
+            .filter_map(|name| ty.field(name));
+        unvisited.extend(supported.filter_map(|field| field.shape.object()));
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     for types in TYPES {
@@ -197,7 +199,7 @@ fn every_field_of_every_kind_is_supported_or_reported() {
 #[test]
 fn missing_duplicate_and_unknown_fields_in_the_table_are_reported() {
     let ty = schema::find("api.core.v1.Capabilities").unwrap();
-    let warned: &[Row] = &[("drop", Handling::Warned(When::NonEmpty))];
+    let warned: &[FieldRow] = &[("drop", Handling::Warned(When::NonEmpty))];
     assert_eq!(
         table_errors(ty, "add", &[]),
         ["Capabilities.drop is not in the table"]
@@ -207,8 +209,8 @@ fn missing_duplicate_and_unknown_fields_in_the_table_are_reported() {
         ["Capabilities.drop is listed twice"]
     );
     assert_eq!(
-        table_errors(ty, "add drop more", &[]),
-        ["Capabilities has no more"]
+        table_errors(ty, "add drop colour", &[]),
+        ["Capabilities has no field colour"]
     );
     assert_eq!(table_errors(ty, "add", warned), [""; 0]);
 }

@@ -5,15 +5,15 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::{Fields, Handling, Row, TYPES, When};
+use super::{FieldRow, Handling, TYPES, TypeEntry, When};
 use crate::resource::kinds::registry;
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::{self, Shape, Type};
 use crate::resource::validate::Causes;
 use crate::resource::validate::pod_warnings;
 
-/// The maximum number of warnings for one object. The HTTP reply has an even lower limit. To see further warnings, a
-/// client can fix the reported fields and send the object again.
+/// The maximum number of warnings for one object. The HTTP layer sends even fewer to the client. To see further
+/// warnings, a client can fix the reported fields and send the object again.
 const WARNINGS_MAX: usize = 100;
 const IGNORED_WARNING: &str = "not served by Kagero yet; ignored";
 const BLOCKS_POD_WARNING: &str = "not served by Kagero yet; the pod will not start";
@@ -21,22 +21,23 @@ const BLOCKS_POD_WARNING: &str = "not served by Kagero yet; the pod will not sta
 /// The types that can contain an unsupported field, directly or in a nested object. All other types are skipped, which
 /// saves most of the work for a typical object.
 static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    let is_reported = |row: &Row| !matches!(row.1, Handling::Info(_));
+    let is_reported = |row: &FieldRow| !matches!(row.1, Handling::Info(_));
     let with_reported_fields = TYPES
         .into_iter()
         .flatten()
         .filter(|(_, _, rows)| rows.iter().any(is_reported));
     let mut checked: BTreeSet<&str> = with_reported_fields.map(|(name, ..)| *name).collect();
     checked.insert(POD_SPEC);
+    // Add each type that contains a checked type, until no more are found.
     loop {
         let previous_count = checked.len();
         for ty in schema::types() {
-            let (served, _) = fields(ty);
+            let (supported, _) = look_up_type(ty);
             let has_checked_type = |name: &str| {
                 let object = ty.field(name).and_then(|field| field.shape.object());
                 object.is_some_and(|object| checked.contains(object.short_name()))
             };
-            if served.split(' ').any(has_checked_type) {
+            if supported.split(' ').any(has_checked_type) {
                 checked.insert(ty.short_name());
             }
         }
@@ -49,18 +50,18 @@ const POD_SPEC: &str = "PodSpec";
 
 /// Looks up a type in [`TYPES`]. Returns the names of its supported fields, and the rows for its other fields. Both are
 /// empty if the type is not listed.
-pub(super) fn fields(ty: &Type) -> (&'static str, &'static [Row]) {
+pub(super) fn look_up_type(ty: &Type) -> (&'static str, &'static [FieldRow]) {
     let name = ty.short_name();
     let mut entries = TYPES.into_iter().filter_map(|types| {
-        let index = types.binary_search_by(|(type_name, ..): &Fields| (*type_name).cmp(name));
+        let index = types.binary_search_by(|(type_name, ..): &TypeEntry| (*type_name).cmp(name));
         types.get(index.ok()?)
     });
     entries
         .next()
-        .map_or(("", &[]), |(_, served, rows)| (served, rows))
+        .map_or(("", &[]), |(_, supported, rows)| (supported, rows))
 }
 
-/// Adds a warning for each ignored field, and an error for each field that is refused.
+/// Returns a warning for each ignored field, and adds an error to `causes` for each field that is refused.
 ///
 /// `before` is the stored object, if this is an update. Unchanged values are not checked again. For example, scaling a
 /// Deployment gives no warnings about its template. Objects that an older Kagero accepted can also still be updated.
@@ -70,10 +71,12 @@ pub(in crate::resource) fn check(
     before: Option<&Value>,
     causes: &mut Causes,
 ) -> Vec<String> {
-    // The object may have been translated from another version.
+    // Prefer the object's own `apiVersion`, because the object may have been translated from the request's version.
     let version = object["apiVersion"].as_str().map(str::to_owned);
     let version = version.unwrap_or_else(|| kind.api_version());
-    let (Some(ty), Some(members)) = (schema::root(&version, kind.kind), object.as_object()) else {
+    let (Some(ty), Some(top_level_fields)) =
+        (schema::root(&version, kind.kind), object.as_object())
+    else {
         return Vec::new();
     };
     let mut warnings = (kind.rules.warn)(object, before);
@@ -86,18 +89,19 @@ pub(in crate::resource) fn check(
         before.is_some_and(|before| before.pointer(pointer) == object.pointer(pointer))
     };
     let mut walk = Walk {
-        should_skip_pod_spec: kind.rules.pod_spec.is_some_and(is_unchanged),
+        should_skip_pod_spec: kind.rules.pod_spec_pointer.is_some_and(is_unchanged),
         warnings,
         causes,
     };
-    let changed = members
+    let changed_fields = top_level_fields
         .iter()
         .filter(|(key, value)| before.is_none_or(|before| before[key.as_str()] != **value));
-    let changed: Vec<&str> = changed.map(|(key, _)| key.as_str()).collect();
-    walk.check_object(object, ty, "", &|field| changed.contains(&field));
+    let changed_fields: Vec<&str> = changed_fields.map(|(key, _)| key.as_str()).collect();
+    walk.check_object(object, ty, "", &|field| changed_fields.contains(&field));
     walk.warnings
 }
 
+/// The state of the search through one object.
 struct Walk<'a> {
     /// Whether to skip the `PodSpec`, because it has not changed.
     should_skip_pod_spec: bool,
@@ -114,33 +118,37 @@ impl Walk<'_> {
         path: &str,
         should_check: &dyn Fn(&str) -> bool,
     ) {
-        let name = ty.short_name();
-        if !CHECKED_TYPES.contains(name) || (name == POD_SPEC && self.should_skip_pod_spec) {
+        let type_name = ty.short_name();
+        if !CHECKED_TYPES.contains(type_name)
+            || (type_name == POD_SPEC && self.should_skip_pod_spec)
+        {
             return;
         }
-        let (served, rows) = fields(ty);
+        let (supported, rows) = look_up_type(ty);
         for (names, handling) in rows {
             for name in names.split(' ').filter(|name| should_check(name)) {
-                let value = name.split('.').fold(object, |value, step| &value[step]);
+                let value = name
+                    .split('.')
+                    .fold(object, |value, segment| &value[segment]);
                 if handling.is_triggered_by(value) {
                     self.report_field(*handling, &join_path(path, name));
                 }
             }
         }
-        if name == POD_SPEC {
+        if type_name == POD_SPEC {
             for list in ["initContainers", "containers"] {
                 let containers = object[list].as_array().into_iter().flatten();
                 for (index, container) in containers.enumerate() {
                     let path = format!("{path}.{list}[{index}]");
                     let mut warnings = Vec::new();
-                    pod_warnings::container(container, &path, &mut warnings);
+                    pod_warnings::check_container(container, &path, &mut warnings);
                     for text in warnings {
                         self.warn(text);
                     }
                 }
             }
         }
-        for name in served.split(' ').filter(|name| should_check(name)) {
+        for name in supported.split(' ').filter(|name| should_check(name)) {
             let Some(field) = ty.field(name) else {
                 continue;
             };

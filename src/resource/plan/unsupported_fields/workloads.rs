@@ -1,12 +1,12 @@
-//! Lists which fields of workloads Kagero supports. Workloads are the objects that create pods. [`Fields`] describes
+//! Lists which fields of workloads Kagero supports. Workloads are the objects that create pods. [`TypeEntry`] describes
 //! the format of an entry.
 
 use super::Handling::Warned;
 use super::When::NonEmpty;
-use super::{Fields, STATUS};
+use super::{STATUS, TypeEntry};
 
 /// Sorted by name, for binary search.
-pub(super) static TYPES: &[Fields] = &[
+pub(super) static TYPES: &[TypeEntry] = &[
     (
         "ControllerRevision",
         "apiVersion data kind metadata revision",

@@ -5,8 +5,9 @@ use serde_json::json;
 
 use super::*;
 
-/// Recorded from kubectl 1.33.1: a command, the body of its request in hex, and the object that it encodes.
-const RECORDED: &str = include_str!("fixtures.txt");
+/// Requests recorded from kubectl 1.33.1. Each has three lines: the command, the request body in hex, and the same
+/// object as JSON.
+const FIXTURES: &str = include_str!("fixtures.txt");
 
 struct Recording {
     command: &'static str,
@@ -15,7 +16,7 @@ struct Recording {
 }
 
 fn recordings() -> Vec<Recording> {
-    let lines: Vec<&str> = RECORDED
+    let lines: Vec<&str> = FIXTURES
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .collect();
@@ -23,19 +24,19 @@ fn recordings() -> Vec<Recording> {
     assert!(rest.is_empty());
     let recording = |[command, hex, object]: &[&'static str; 3]| Recording {
         command,
-        body: unhex(hex),
+        body: decode_hex(hex),
         object: serde_json::from_str(object).unwrap(),
     };
     groups.iter().map(recording).collect()
 }
 
-fn unhex(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
 #[test]
-fn protobuf_of_kubectl_equals_its_json() {
+fn each_recorded_body_decodes_to_the_recorded_json() {
     let recordings = recordings();
     assert!(recordings.len() >= 25);
     for Recording {
@@ -69,18 +70,19 @@ fn objects_of_kubectl_pass_strict_validation() {
 
 /// Builds a request body that contains the encoded object `raw`.
 fn envelope(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
-    let ty = [field(1, api_version.as_bytes()), field(2, kind.as_bytes())].concat();
-    [MAGIC.to_vec(), field(1, &ty), field(2, raw)].concat()
+    let type_meta = [field(1, api_version.as_bytes()), field(2, kind.as_bytes())].concat();
+    [MAGIC.to_vec(), field(1, &type_meta), field(2, raw)].concat()
 }
 
-/// A length-delimited field of fewer than 128 bytes.
+/// Encodes a length-delimited field (wire type 2) of fewer than 128 bytes.
 fn field(tag: u8, bytes: &[u8]) -> Vec<u8> {
     let length = u8::try_from(bytes.len()).unwrap();
     assert!(length < 128);
     [&[tag << 3 | 2, length], bytes].concat()
 }
 
-fn malformed(body: &[u8]) -> (usize, &'static str) {
+/// Decodes a malformed body, and returns the offset and the reason of the error.
+fn offset_and_reason(body: &[u8]) -> (usize, &'static str) {
     match decode(body) {
         Err(DecodeError::Malformed { offset, reason }) => (offset, reason),
         other => panic!("{other:?}"),
@@ -121,8 +123,11 @@ fn raw_extensions_are_json() {
         &field(2, &field(1, br#"{"a":[1]}"#)),
     );
     assert_eq!(decode(&revision).unwrap()["data"], json!({"a": [1]}));
-    let broken = envelope("apps/v1", "ControllerRevision", &field(2, &field(1, b"{")));
-    assert_eq!(malformed(&broken).1, "a raw extension that is not JSON");
+    let invalid_json = envelope("apps/v1", "ControllerRevision", &field(2, &field(1, b"{")));
+    assert_eq!(
+        offset_and_reason(&invalid_json).1,
+        "a raw extension that is not JSON"
+    );
 }
 
 #[test]
@@ -156,7 +161,8 @@ fn maps_of_lists_are_unwrapped() {
 
 #[test]
 fn integers_may_be_packed() {
-    // PodSpec.securityContext has tag 14, and its field supplementalGroups has tag 4.
+    // PodSpec.securityContext has tag 14, and its field supplementalGroups has tag 4. The bytes `0x96, 1` are the
+    // varint 150.
     let groups = field(2, &field(14, &field(4, &[1, 0x96, 1])));
     let pod = decode(&envelope("v1", "Pod", &groups)).unwrap();
     assert_eq!(
@@ -185,31 +191,34 @@ fn unknown_fields_are_skipped() {
 fn each_kind_of_invalid_body_gives_its_own_error() {
     assert_eq!(decode(b"{}"), Err(DecodeError::NoEnvelope));
     assert_eq!(decode(b""), Err(DecodeError::NoEnvelope));
-    let unknown = decode(&envelope("v1", "Frob", b"")).unwrap_err();
+    let unknown_kind_error = decode(&envelope("v1", "Frob", b"")).unwrap_err();
     assert_eq!(
-        unknown.to_string(),
+        unknown_kind_error.to_string(),
         "no kind \"Frob\" is registered for version \"v1\""
     );
-    let mut gzip = envelope("v1", "Pod", b"");
-    gzip.extend(field(3, b"gzip"));
+    let mut gzip_body = envelope("v1", "Pod", b"");
+    gzip_body.extend(field(3, b"gzip"));
     assert_eq!(
-        decode(&gzip),
+        decode(&gzip_body),
         Err(DecodeError::Unsupported("gzip".to_owned()))
     );
-    assert_eq!(malformed(b"k8s\0\x0b").1, "an unknown wire type");
-    assert_eq!(malformed(b"k8s\0\x0a\x05a"), (6, "an unexpected end"));
+    assert_eq!(offset_and_reason(b"k8s\0\x0b").1, "an unknown wire type");
     assert_eq!(
-        malformed(b"k8s\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01").1,
+        offset_and_reason(b"k8s\0\x0a\x05a"),
+        (6, "an unexpected end")
+    );
+    assert_eq!(
+        offset_and_reason(b"k8s\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01").1,
         "a varint that is too long"
     );
     let not_utf8 = envelope("v1", "Pod", &field(1, &field(1, &[0xff])));
-    assert_eq!(malformed(&not_utf8).1, "a string that is not UTF-8");
+    assert_eq!(offset_and_reason(&not_utf8).1, "a string that is not UTF-8");
     let not_a_message = envelope("v1", "Pod", &[0x08, 1]);
     assert_eq!(
-        malformed(&not_a_message).1,
+        offset_and_reason(&not_a_message).1,
         "a value whose type does not match the field"
     );
-    let too_late = envelope(
+    let time_out_of_range = envelope(
         "v1",
         "Pod",
         &field(
@@ -217,7 +226,10 @@ fn each_kind_of_invalid_body_gives_its_own_error() {
             &field(8, &[8, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]),
         ),
     );
-    assert_eq!(malformed(&too_late).1, "a time out of range");
+    assert_eq!(
+        offset_and_reason(&time_out_of_range).1,
+        "a time out of range"
+    );
 }
 
 #[test]

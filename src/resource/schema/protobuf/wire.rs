@@ -1,13 +1,13 @@
-//! Protobuf's wire format: tags, varints and lengths, without types.
+//! Protobuf's wire format: tags, varints and lengths. This file does not know the types of the schema.
 //!
-//! Groups are not supported: proto2 deprecates them, and Kubernetes never uses them.
+//! The wire type "group" is not supported: proto2 deprecates it, and Kubernetes never uses it.
 
 use serde_json::{Number, Value};
 
 use super::DecodeError;
-use crate::resource::limits::Meter;
+use crate::resource::limits::SizeCounter;
 
-/// Maximum length of a varint, in bytes: 64 bits in groups of 7.
+/// Maximum length of a varint, in bytes: each byte holds 7 of the 64 bits.
 const MAX_VARINT_BYTES: usize = 10;
 
 /// Reads the bytes of one message in order. Tracks the position in the whole body, for error messages.
@@ -16,37 +16,37 @@ pub(super) struct Reader<'a> {
     bytes: &'a [u8],
     offset: usize,
     /// Counts the values read from the whole body.
-    meter: &'a Meter,
+    counter: &'a SizeCounter,
 }
 
 /// The raw value of a field, before the schema gives it a type, and the position of the value in the body.
 #[derive(Clone)]
-pub(super) struct Scalar<'a> {
+pub(super) struct WireValue<'a> {
     offset: usize,
-    wire: Wire<'a>,
-    meter: &'a Meter,
+    payload: Payload<'a>,
+    counter: &'a SizeCounter,
 }
 
 #[derive(Clone)]
-enum Wire<'a> {
+enum Payload<'a> {
     Varint(u64),
     Fixed64(u64),
     Fixed32,
-    Message(Reader<'a>),
+    LengthDelimited(Reader<'a>),
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(bytes: &'a [u8], meter: &'a Meter) -> Self {
+    pub(super) fn new(bytes: &'a [u8], counter: &'a SizeCounter) -> Self {
         Self {
             bytes,
             offset: 0,
-            meter,
+            counter,
         }
     }
 
     /// The meter that counts the values read from the body.
-    pub(super) fn meter(&self) -> &'a Meter {
-        self.meter
+    pub(super) fn counter(&self) -> &'a SizeCounter {
+        self.counter
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -71,19 +71,20 @@ impl<'a> Reader<'a> {
     }
 
     /// The next field's tag and value; `None` at the end.
-    pub(super) fn next_field(&mut self) -> Result<Option<(u32, Scalar<'a>)>, DecodeError> {
+    pub(super) fn next_field(&mut self) -> Result<Option<(u32, WireValue<'a>)>, DecodeError> {
         if self.bytes.is_empty() {
             return Ok(None);
         }
         let start = self.clone();
+        // The lowest three bits of the key are the wire type. The other bits are the tag.
         let key = self.varint()?;
         let tag = u32::try_from(key >> 3).map_err(|_| start.malformed("a tag out of range"))?;
         let offset = self.offset;
-        let wire = match key & 7 {
-            0 => Wire::Varint(self.varint()?),
+        let payload = match key & 7 {
+            0 => Payload::Varint(self.varint()?),
             1 => {
                 let bytes = self.take(8)?;
-                Wire::Fixed64(
+                Payload::Fixed64(
                     bytes
                         .iter()
                         .rev()
@@ -96,38 +97,38 @@ impl<'a> Reader<'a> {
                     .map_err(|_| start.malformed("a length out of range"))?;
                 let offset = self.offset;
                 let bytes = self.take(length)?;
-                Wire::Message(Reader {
+                Payload::LengthDelimited(Reader {
                     bytes,
                     offset,
-                    meter: self.meter,
+                    counter: self.counter,
                 })
             }
             5 => {
                 self.take(4)?;
-                Wire::Fixed32
+                Payload::Fixed32
             }
             _ => return Err(start.malformed("an unknown wire type")),
         };
-        let meter = self.meter;
+        let counter = self.counter;
         Ok(Some((
             tag,
-            Scalar {
+            WireValue {
                 offset,
-                wire,
-                meter,
+                payload,
+                counter,
             },
         )))
     }
 
     /// The next varint of a packed list.
-    pub(super) fn varint_scalar(&mut self) -> Result<Scalar<'a>, DecodeError> {
+    pub(super) fn next_packed_varint(&mut self) -> Result<WireValue<'a>, DecodeError> {
         let offset = self.offset;
-        let wire = Wire::Varint(self.varint()?);
-        let meter = self.meter;
-        Ok(Scalar {
+        let payload = Payload::Varint(self.varint()?);
+        let counter = self.counter;
+        Ok(WireValue {
             offset,
-            wire,
-            meter,
+            payload,
+            counter,
         })
     }
 
@@ -141,15 +142,15 @@ impl<'a> Reader<'a> {
 
     fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
-        for (at, byte) in self.bytes.iter().take(MAX_VARINT_BYTES).enumerate() {
+        for (index, byte) in self.bytes.iter().take(MAX_VARINT_BYTES).enumerate() {
             let bits = u64::from(byte & 0x7f);
-            let shifted = bits << (7 * at);
-            if shifted >> (7 * at) != bits {
+            let shifted = bits << (7 * index);
+            if shifted >> (7 * index) != bits {
                 break;
             }
             value |= shifted;
             if byte & 0x80 == 0 {
-                self.take(at + 1)?;
+                self.take(index + 1)?;
                 return Ok(value);
             }
         }
@@ -166,24 +167,24 @@ impl<'a> Reader<'a> {
     }
 }
 
-impl<'a> Scalar<'a> {
+impl<'a> WireValue<'a> {
     /// Counts this value towards the limit on the number of values in a body.
-    pub(super) fn count(&self) -> Result<(), DecodeError> {
-        self.meter
+    pub(super) fn count_towards_limit(&self) -> Result<(), DecodeError> {
+        self.counter
             .count_value(0)
             .map_err(DecodeError::limit_exceeded)
     }
 
     pub(super) fn varint(&self) -> Result<u64, DecodeError> {
-        match self.wire {
-            Wire::Varint(value) => Ok(value),
+        match self.payload {
+            Payload::Varint(value) => Ok(value),
             _ => Err(self.wrong_type_error()),
         }
     }
 
     /// Reads a double. Infinity and NaN are errors, because JSON cannot represent them.
     pub(super) fn double(&self) -> Result<Value, DecodeError> {
-        let Wire::Fixed64(bits) = self.wire else {
+        let Payload::Fixed64(bits) = self.payload else {
             return Err(self.wrong_type_error());
         };
         let number =
@@ -191,9 +192,10 @@ impl<'a> Scalar<'a> {
         Ok(Value::Number(number))
     }
 
+    /// A reader for a length-delimited value: a message, a string, bytes or a packed list.
     pub(super) fn message(&self) -> Result<Reader<'a>, DecodeError> {
-        match &self.wire {
-            Wire::Message(reader) => Ok(reader.clone()),
+        match &self.payload {
+            Payload::LengthDelimited(reader) => Ok(reader.clone()),
             _ => Err(self.wrong_type_error()),
         }
     }

@@ -5,13 +5,14 @@ use serde_json::{Value, json};
 use super::*;
 use crate::resource::schema;
 
+/// The path and the message of each problem in `object`.
 fn problems(api_version: &str, kind: &str, object: &Value) -> Vec<(String, String)> {
     let ty = schema::root(api_version, kind).unwrap();
     let pair = |problem: Problem| (problem.path, problem.message);
     check(object, ty).into_iter().map(pair).collect()
 }
 
-fn message(api_version: &str, kind: &str, object: &Value) -> String {
+fn only_message(api_version: &str, kind: &str, object: &Value) -> String {
     let mut found = problems(api_version, kind, object);
     assert_eq!(found.len(), 1, "{found:?}");
     found.remove(0).1
@@ -94,7 +95,7 @@ fn wrong_types_are_reported_with_go_type_names() {
         ),
     ];
     for (object, expected) in cases {
-        assert_eq!(message("apps/v1", "Deployment", &object), expected);
+        assert_eq!(only_message("apps/v1", "Deployment", &object), expected);
     }
 }
 
@@ -115,20 +116,20 @@ fn quantities_base64_and_times_are_checked() {
     }
     let object = json!({"data": {"a": "aGVsbG8=", "b": "not base64!"}});
     assert_eq!(
-        message("v1", "Secret", &object),
+        only_message("v1", "Secret", &object),
         "illegal base64 data at input byte 3"
     );
     let object = json!({"metadata": {"deletionTimestamp": "yesterday"}});
-    assert!(message("v1", "Pod", &object).starts_with("parsing time \"yesterday\""));
+    assert!(only_message("v1", "Pod", &object).starts_with("parsing time \"yesterday\""));
     let object = json!({"metadata": {"creationTimestamp": "2026-01-02T03:04:05+00:00"}});
     assert_eq!(problems("v1", "Pod", &object), []);
 }
 
 #[test]
 fn the_number_of_problems_is_limited() {
-    let many: serde_json::Map<String, Value> =
+    let unknown_fields: serde_json::Map<String, Value> =
         (0..500).map(|n| (format!("x{n}"), json!(1))).collect();
-    let object = json!({"spec": many});
+    let object = json!({"spec": unknown_fields});
     assert_eq!(problems("v1", "Pod", &object).len(), MAX_PROBLEMS);
 }
 
@@ -143,10 +144,10 @@ fn values_that_go_clients_cannot_parse_are_rejected() {
     ] {
         let object = json!({"status": {"startTime": time}});
         assert!(
-            message("v1", "Pod", &object).starts_with("parsing time"),
+            only_message("v1", "Pod", &object).starts_with("parsing time"),
             "{time}"
         );
     }
     let object = json!({"spec": {"overhead": {"cpu": "1e-999999999"}}});
-    assert!(message("v1", "Pod", &object).starts_with("quantities must match"));
+    assert!(only_message("v1", "Pod", &object).starts_with("quantities must match"));
 }

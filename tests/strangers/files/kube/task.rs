@@ -1,5 +1,5 @@
-//! Tests features that the crate `kube` does not test itself: attach, port-forward, and watchers that list in pages or
-//! as a stream. Its controller runtime is used in `deploy/examples/operator.rs`.
+//! Tests Kagero with features of the crate `kube` that the crate's own tests do not cover: attach, port-forward, and
+//! watchers that list in pages or as a stream. The crate's controller runtime is used in `deploy/examples/operator.rs`.
 #![cfg(test)]
 
 use futures::{StreamExt, TryStreamExt};
@@ -12,7 +12,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{from_value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 fn is_ready(pod: Option<&Pod>) -> bool {
     json!(pod)["status"]["containerStatuses"][0]["ready"] == true
@@ -20,7 +20,7 @@ fn is_ready(pod: Option<&Pod>) -> bool {
 
 #[tokio::test]
 #[ignore = "needs a cluster"]
-async fn attach_and_port_forward() -> Outcome {
+async fn attach_and_port_forward() -> TestResult {
     let pods = Api::<Pod>::default_namespaced(Client::try_default().await?);
     let script = "echo page >/tmp/index.html; busybox httpd -p 8080 -h /tmp; while read line; do echo got $line; done";
     let container = json!({"name": "c", "image": "busybox:stable", "command": ["sh", "-c", script], "stdin": true,
@@ -38,32 +38,32 @@ async fn attach_and_port_forward() -> Outcome {
     let mut lines = BufReader::new(shell.stdout().ok_or("no output")?).lines();
     assert_eq!(lines.next_line().await?.as_deref(), Some("got this"));
 
-    let mut ports = pods.portforward("kube", &[8080]).await?;
-    let mut port = ports.take_stream(8080).ok_or("no port")?;
-    port.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+    let mut forwarder = pods.portforward("kube", &[8080]).await?;
+    let mut stream = forwarder.take_stream(8080).ok_or("no port")?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
     let mut page = String::new();
-    port.read_to_string(&mut page).await?;
+    stream.read_to_string(&mut page).await?;
     assert!(page.ends_with("\r\n\r\npage\n"), "{page}");
     Ok(delete_and_finalize(pods, "kube", &DeleteParams::default().grace_period(1)).await?)
 }
 
 #[tokio::test]
 #[ignore = "needs a cluster"]
-async fn a_reflector_lists_and_follows() -> Outcome {
-    let maps = Api::<ConfigMap>::default_namespaced(Client::try_default().await?);
-    let (selected, names) = (Config::default().labels("task=kube"), ["k1", "k2", "k3"]);
-    for config in [selected.clone().page_size(2), selected.streaming_lists()] {
+async fn a_reflector_lists_and_follows() -> TestResult {
+    let config_maps = Api::<ConfigMap>::default_namespaced(Client::try_default().await?);
+    let (selecting_config, names) = (Config::default().labels("task=kube"), ["k1", "k2", "k3"]);
+    for config in [selecting_config.clone().page_size(2), selecting_config.streaming_lists()] {
         for name in names {
             let map = json!({"metadata": {"name": name, "labels": {"task": "kube"}}});
-            maps.create(&PostParams::default(), &from_value(map)?)
+            config_maps.create(&PostParams::default(), &from_value(map)?)
                 .await?;
         }
         let (store, writer) = reflector::store();
-        let mut events = reflector(writer, watcher(maps.clone(), config)).boxed();
+        let mut events = reflector(writer, watcher(config_maps.clone(), config)).boxed();
         while !matches!(events.try_next().await?, Some(Event::InitDone)) {}
         assert_eq!(store.len(), names.len());
         for name in names {
-            maps.delete(name, &DeleteParams::default()).await?;
+            config_maps.delete(name, &DeleteParams::default()).await?;
             let event = events.try_next().await?;
             assert!(matches!(event, Some(Event::Delete(map)) if map.name_any() == name));
         }

@@ -13,9 +13,9 @@ use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
 use crate::actors::protocol::lease::DELETION_DELAY;
-use crate::actors::test_leader::Handle;
+use crate::actors::test_leader::LeaderHandle;
 use crate::actors::testing::host::env;
-use crate::actors::testing::network::Wires;
+use crate::actors::testing::network::TestNet;
 use crate::actors::testing::peer::silent_peer;
 use crate::control::PodCleanup;
 use crate::env::clock::SystemClock;
@@ -23,6 +23,7 @@ use crate::env::entropy::Entropy;
 use crate::resource::cache::{Cached, Partial, PodRelease};
 use crate::resource::{Deletion, Options, ResourceName};
 
+/// A pod that is bound to the node `gone`, which does not exist.
 fn pod(name: &str, owners: &Value) -> Value {
     let meta = json!({"name": name, "namespace": "default", "ownerReferences": owners});
     let spec = json!({"nodeName": "gone", "containers": [{"name": "c", "image": "i:1"}]});
@@ -49,8 +50,8 @@ impl Handler<NodeContact> for ContactSink {
 
 /// Starts a dispatcher, and a controller host that writes through the dispatcher. The host runs only `PodCleanup`,
 /// which deletes pods whose node is gone.
-async fn start_leading(leader: &Handle) -> Addr<Dispatcher> {
-    let env = env(&Wires::default(), 1);
+async fn start_leading(leader: &LeaderHandle) -> Addr<Dispatcher> {
+    let env = env(&TestNet::default(), 1);
     let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
     let submit = leader.0.clone().recipient();
     let dispatcher = Dispatcher::new(
@@ -61,18 +62,18 @@ async fn start_leading(leader: &Handle) -> Addr<Dispatcher> {
         metrics,
     )
     .start();
-    let (guarded, clock) = (dispatcher.clone().recipient(), Rc::new(SystemClock::new()));
+    let (via_dispatcher, clock) = (dispatcher.clone().recipient(), Rc::new(SystemClock::new()));
     let cleanup = vec![Box::new(PodCleanup) as Box<dyn crate::control::Controller>];
-    let host = ControllerHost::new(cleanup, guarded, clock, Entropy::from_seed(1)).start();
-    leader.lead(&dispatcher).await;
-    leader.lead(&host).await;
+    let host = ControllerHost::new(cleanup, via_dispatcher, clock, Entropy::from_seed(1)).start();
+    leader.connect(&dispatcher).await;
+    leader.connect(&host).await;
     dispatcher
 }
 
 #[actix::test]
 async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
     tokio::time::pause();
-    let leader = Handle::start();
+    let leader = LeaderHandle::start();
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
@@ -114,8 +115,8 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
         world.create("pods", pod);
     }
     let node_of = |request: &Request| forced_deletion(&world.cache, request).map(|(_, node)| node);
-    let gone = Some("gone".to_owned());
-    assert_eq!(node_of(&request("pods", "db-0", Some(0))), gone);
+    let bound_node = Some("gone".to_owned());
+    assert_eq!(node_of(&request("pods", "db-0", Some(0))), bound_node);
     assert_eq!(node_of(&request("pods", "db-0", Some(1))), None);
     assert_eq!(node_of(&request("pods", "db-0", None)), None);
     assert_eq!(node_of(&request("pods", "web", Some(0))), None);
@@ -128,11 +129,12 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
 #[test]
 fn checking_a_node_for_unique_pods_decodes_no_pod() {
     let mut world = crate::control::world::World::new();
-    for at in 0..501 {
-        world.create("pods", pod(&format!("web-{at}"), &json!([])));
+    for index in 0..501 {
+        world.create("pods", pod(&format!("web-{index}"), &json!([])));
     }
     let mut leading = LeaderState::new(InitialState::default(), Duration::ZERO);
     leading.cache = world.cache;
+    // Two sweeps drop the decoded form of all unused pods from the cache, so that only their JSON remains.
     let mut release = PodRelease::default();
     for _ in 0..2 {
         while !release.sweep(&mut leading.cache).is_finished {}

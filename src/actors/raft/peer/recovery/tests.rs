@@ -3,7 +3,7 @@
 use super::super::{EnvelopesReceived, PeerIntroduced, Propose, ProposeError, StartRaft};
 use super::*;
 use crate::actors::protocol::dial::PeerIntroduction;
-use crate::actors::testing::peer::{counted_peer, silent_peer};
+use crate::actors::testing::peer::{recorded_peer, silent_peer};
 use crate::raft::{Envelope, Message};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
@@ -11,7 +11,7 @@ const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
 const OWN: PeerId = PeerId(1);
 const OTHER: PeerId = PeerId(2);
 
-/// The next epoch.
+/// The same cluster as [`CLUSTER`], in the next epoch.
 fn next_epoch() -> ClusterId {
     ClusterId {
         epoch: 1,
@@ -19,8 +19,8 @@ fn next_epoch() -> ClusterId {
     }
 }
 
-/// One of three peers that bootstrapped a cluster; the other two never send anything.
-async fn survivor() -> Addr<RaftPeer> {
+/// Starts one of three peers that bootstrap a cluster. The other two never send anything.
+async fn start_survivor() -> Addr<RaftPeer> {
     let peer = silent_peer();
     let voters = || (1..=3).map(PeerId);
     let bootstrap = Some(Configuration {
@@ -62,9 +62,9 @@ async fn summary(peer: &Addr<RaftPeer>) -> RaftSummary {
 }
 
 #[actix::test]
-async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
-    let peer = survivor().await;
-    let first = Promise {
+async fn a_peer_promises_each_epoch_to_one_winner_and_refuses_earlier_epochs() {
+    let peer = start_survivor().await;
+    let first_promise = Promise {
         epoch: 2,
         winner: OTHER,
     };
@@ -77,7 +77,7 @@ async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
     );
     for (epoch, winner) in [(2, OWN), (1, OWN), (1, OTHER)] {
         let refused = promise(&peer, epoch, winner).await;
-        assert_eq!(refused, Err(PromiseRefused::Promised(first)));
+        assert_eq!(refused, Err(PromiseRefused::Promised(first_promise)));
     }
     assert_eq!(
         promise(&peer, 3, OWN).await,
@@ -99,8 +99,8 @@ async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
 
 #[actix::test]
 async fn a_peer_refuses_a_promise_request_that_is_meant_for_another_peer() {
-    let peer = survivor().await;
-    let relayed = MakePromise {
+    let peer = start_survivor().await;
+    let for_other_peer = MakePromise {
         cluster: CLUSTER.id,
         promise: Promise {
             epoch: 1,
@@ -108,14 +108,14 @@ async fn a_peer_refuses_a_promise_request_that_is_meant_for_another_peer() {
         },
         to: Some(OTHER),
     };
-    let refused = peer.send(relayed).await.unwrap();
+    let refused = peer.send(for_other_peer).await.unwrap();
     assert_eq!(refused, Err(PromiseRefused::OtherPeer));
     assert!(!summary(&peer).await.frozen);
 }
 
 #[actix::test]
 async fn a_peer_that_promised_leaves_its_epoch_and_refuses_epochs_before_the_promised_one() {
-    let peer = survivor().await;
+    let peer = start_survivor().await;
     assert!(!summary(&peer).await.frozen);
     promise(&peer, 1, OTHER).await.unwrap();
     let summary = summary(&peer).await;
@@ -123,17 +123,17 @@ async fn a_peer_that_promised_leaves_its_epoch_and_refuses_epochs_before_the_pro
     assert_eq!((summary.promised, summary.cluster), (1, CLUSTER));
     let refused = peer.send(super::super::ReadIndex).await.unwrap();
     assert_eq!(refused.unwrap_err(), ProposeError::NotMember);
-    // The peer goes on to the winner's epoch, but not to one that is earlier than the promised epoch.
-    for (promised, epoch, expected) in [(2, 1, false), (2, 2, true)] {
+    // The peer joins the promised epoch, but not an earlier epoch.
+    for (promised, epoch, should_join) in [(2, 1, false), (2, 2, true)] {
         promise(&peer, promised, OTHER).await.ok();
         let cluster = ClusterId { epoch, ..CLUSTER };
         let bootstrap = None;
         let is_accepted = peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-        assert_eq!(is_accepted, expected);
-        let now = self::summary(&peer).await;
-        assert_eq!(now.cluster.epoch == epoch, expected);
+        assert_eq!(is_accepted, should_join);
+        let current = self::summary(&peer).await;
+        assert_eq!(current.cluster.epoch == epoch, should_join);
         assert_eq!(
-            now.position.epoch, 0,
+            current.position.epoch, 0,
             "the peer has no log of the new epoch yet"
         );
     }
@@ -151,7 +151,7 @@ async fn a_peer_that_promised_leaves_its_epoch_and_refuses_epochs_before_the_pro
 /// that connection, because the node has no other source for the contact.
 #[actix::test]
 async fn a_peer_answers_a_leader_that_connected_before_the_peer_joined_its_epoch() {
-    let (peer, sent) = counted_peer();
+    let (peer, sent) = recorded_peer();
     let (cluster, bootstrap) = (CLUSTER, None);
     peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
     promise(&peer, 1, OTHER).await.unwrap();
@@ -187,7 +187,7 @@ async fn a_peer_answers_a_leader_that_connected_before_the_peer_joined_its_epoch
 #[actix::test]
 async fn a_peer_without_a_state_reports_the_later_epoch() {
     tokio::time::pause();
-    let (peer, sent) = counted_peer();
+    let (peer, sent) = recorded_peer();
     for cluster in [CLUSTER, next_epoch()] {
         let bootstrap = None;
         peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
@@ -199,7 +199,7 @@ async fn a_peer_without_a_state_reports_the_later_epoch() {
 
 #[actix::test]
 async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
-    let peer = survivor().await;
+    let peer = start_survivor().await;
     let refused = Err(BeginRefused::NotPromised);
     assert_eq!(begin(&peer, 1).await, refused, "nothing was promised");
     promise(&peer, 1, OTHER).await.unwrap();
@@ -212,6 +212,7 @@ async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
         refused,
         "a later promise replaced this one"
     );
+    // The first revision of an epoch is the epoch's number, shifted left by 40 bits.
     assert_eq!(begin(&peer, 3).await, Ok(3 << 40));
     assert_eq!(
         begin(&peer, 3).await,

@@ -3,14 +3,19 @@
 
 use serde_json::Value;
 
-/// How a member of a JSON object is written.
+/// Protobuf's wire type for a `double`. The wire type is in the lowest three bits of a field's tag.
+const WIRE_TYPE_FIXED64: u64 = 1;
+/// Protobuf's wire type for strings and nested messages.
+const WIRE_TYPE_LENGTH_DELIMITED: u64 = 2;
+
+/// How a member of a JSON object is encoded in protobuf.
 #[derive(Clone, Copy)]
 enum Encoding {
     /// A string.
     String,
     /// A list of strings. A single string is encoded as a list with one item.
     Strings,
-    /// A number.
+    /// A floating-point number.
     Number,
     /// An integer.
     Integer,
@@ -20,14 +25,15 @@ enum Encoding {
     Any,
     /// A list of JSON values of any type.
     AnyList,
-    /// A nested message that contains the strings.
+    /// Like `Strings`, but wrapped in a nested message.
     WrappedStrings,
-    /// An object with known members.
+    /// An object. The function looks up the protobuf field for each member.
     Object(FieldLookup),
     /// A nested message that contains a schema or a boolean.
     WrappedSchema,
-    /// A nested message that contains a list of (name, object) pairs in the field with this number.
-    Named(u32, FieldLookup),
+    /// A map from names to objects, encoded as a nested message with a list of pairs. The `u32` is the field number of
+    /// that list.
+    Map(u32, FieldLookup),
     /// Parameters of a path or an operation.
     Parameters,
     /// The responses of an operation, by status code.
@@ -46,8 +52,8 @@ fn document_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
         "swagger" => (1, Encoding::String),
         "info" => (2, Encoding::Object(info_field)),
-        "paths" => (8, Encoding::Named(2, path_field)),
-        "definitions" => (9, Encoding::Named(1, schema_field)),
+        "paths" => (8, Encoding::Map(2, path_field)),
+        "definitions" => (9, Encoding::Map(1, schema_field)),
         _ => return None,
     })
 }
@@ -145,80 +151,94 @@ fn schema_field(name: &str) -> Option<(u32, Encoding)> {
         "additionalProperties" => (21, Encoding::WrappedSchema),
         "type" => (22, Encoding::WrappedStrings),
         "items" => (23, Encoding::WrappedSchema),
-        "properties" => (25, Encoding::Named(1, schema_field)),
+        "properties" => (25, Encoding::Map(1, schema_field)),
         _ if name.starts_with("x-") => (31, Encoding::Any),
         _ => return None,
     })
 }
 
 /// Encodes the members in the order of their field numbers, as Google's encoders do.
-fn encode_object(value: &Value, fields: FieldLookup) -> Vec<u8> {
+fn encode_object(value: &Value, lookup: FieldLookup) -> Vec<u8> {
     let members = value.as_object().into_iter().flatten();
     let mut known_members: Vec<_> = members
-        .filter_map(|(name, value)| Some((fields(name)?, name, value)))
+        .filter_map(|(name, value)| Some((lookup(name)?, name, value)))
         .collect();
-    known_members.sort_by_key(|((number, _), ..)| *number);
+    known_members.sort_by_key(|((field_number, _), ..)| *field_number);
     let mut out = Vec::new();
-    for ((number, encoding), name, value) in known_members {
-        put_field(&mut out, number, encoding, name, value);
+    for ((field_number, encoding), name, value) in known_members {
+        put_field(&mut out, field_number, encoding, name, value);
     }
     out
 }
 
-fn put_field(out: &mut Vec<u8>, number: u32, encoding: Encoding, name: &str, value: &Value) {
+fn put_field(out: &mut Vec<u8>, field_number: u32, encoding: Encoding, name: &str, value: &Value) {
     let items = || value.as_array().into_iter().flatten();
     match encoding {
-        Encoding::String => put_bytes(out, number, value.as_str().unwrap_or_default().as_bytes()),
+        Encoding::String => put_bytes(
+            out,
+            field_number,
+            value.as_str().unwrap_or_default().as_bytes(),
+        ),
         Encoding::Strings => {
-            let single = value.is_string().then_some(value);
-            for text in items().chain(single).filter_map(Value::as_str) {
-                put_bytes(out, number, text.as_bytes());
+            let single_string = value.is_string().then_some(value);
+            for text in items().chain(single_string).filter_map(Value::as_str) {
+                put_bytes(out, field_number, text.as_bytes());
             }
         }
         Encoding::Number => {
-            put_varint(out, u64::from(number) << 3 | 1);
+            put_varint(out, u64::from(field_number) << 3 | WIRE_TYPE_FIXED64);
             out.extend(value.as_f64().unwrap_or_default().to_le_bytes());
         }
-        Encoding::Integer => put_integer(out, number, value.as_u64().unwrap_or_default()),
-        Encoding::Bool => put_integer(out, number, value.as_bool().unwrap_or_default().into()),
-        Encoding::Any => put_bytes(out, number, &encode_named(name, &encode_any(value))),
-        Encoding::AnyList => items().for_each(|item| put_bytes(out, number, &encode_any(item))),
+        Encoding::Integer => put_integer(out, field_number, value.as_u64().unwrap_or_default()),
+        Encoding::Bool => put_integer(
+            out,
+            field_number,
+            value.as_bool().unwrap_or_default().into(),
+        ),
+        Encoding::Any => put_bytes(
+            out,
+            field_number,
+            &encode_map_entry(name, &encode_any(value)),
+        ),
+        Encoding::AnyList => {
+            items().for_each(|item| put_bytes(out, field_number, &encode_any(item)))
+        }
         Encoding::WrappedStrings => {
             let mut inner = Vec::new();
             put_field(&mut inner, 1, Encoding::Strings, name, value);
-            put_bytes(out, number, &inner);
+            put_bytes(out, field_number, &inner);
         }
-        Encoding::Object(fields) => put_bytes(out, number, &encode_object(value, fields)),
+        Encoding::Object(lookup) => put_bytes(out, field_number, &encode_object(value, lookup)),
         Encoding::WrappedSchema => {
             let mut inner = Vec::new();
             match value {
                 Value::Bool(allowed) => put_integer(&mut inner, 2, (*allowed).into()),
                 _ => put_bytes(&mut inner, 1, &encode_object(value, schema_field)),
             }
-            put_bytes(out, number, &inner);
+            put_bytes(out, field_number, &inner);
         }
-        Encoding::Named(inner_number, fields) => {
+        Encoding::Map(inner_number, lookup) => {
             let mut inner = Vec::new();
             for (name, value) in value.as_object().into_iter().flatten() {
                 put_bytes(
                     &mut inner,
                     inner_number,
-                    &encode_named(name, &encode_object(value, fields)),
+                    &encode_map_entry(name, &encode_object(value, lookup)),
                 );
             }
-            put_bytes(out, number, &inner);
+            put_bytes(out, field_number, &inner);
         }
         Encoding::Parameters => {
-            items().for_each(|item| put_bytes(out, number, &encode_parameter(item)));
+            items().for_each(|item| put_bytes(out, field_number, &encode_parameter(item)));
         }
         Encoding::Responses => {
             let mut inner = Vec::new();
             for (code, response) in value.as_object().into_iter().flatten() {
                 let mut wrapper = Vec::new();
                 put_bytes(&mut wrapper, 1, &encode_object(response, response_field));
-                put_bytes(&mut inner, 1, &encode_named(code, &wrapper));
+                put_bytes(&mut inner, 1, &encode_map_entry(code, &wrapper));
             }
-            put_bytes(out, number, &inner);
+            put_bytes(out, field_number, &inner);
         }
     }
 }
@@ -226,7 +246,7 @@ fn put_field(out: &mut Vec<u8>, number: u32, encoding: Encoding, name: &str, val
 /// Encodes a parameter. Body, path and query parameters have different message types. The message is wrapped in outer
 /// messages, whose field numbers tell which type it has.
 fn encode_parameter(parameter: &Value) -> Vec<u8> {
-    let (wrapper_numbers, fields): (&[u32], FieldLookup) = match parameter["in"].as_str() {
+    let (wrapper_numbers, lookup): (&[u32], FieldLookup) = match parameter["in"].as_str() {
         Some("body") => (&[1, 1], body_parameter_field),
         Some("path") => (&[1, 2, 4], path_parameter_field),
         _ => (&[1, 2, 3], query_parameter_field),
@@ -234,9 +254,9 @@ fn encode_parameter(parameter: &Value) -> Vec<u8> {
     wrapper_numbers
         .iter()
         .rev()
-        .fold(encode_object(parameter, fields), |message, number| {
+        .fold(encode_object(parameter, lookup), |message, field_number| {
             let mut outer = Vec::new();
-            put_bytes(&mut outer, *number, &message);
+            put_bytes(&mut outer, *field_number, &message);
             outer
         })
 }
@@ -248,29 +268,32 @@ fn encode_any(value: &Value) -> Vec<u8> {
     out
 }
 
-/// A pair of a name and a message.
-fn encode_named(name: &str, message: &[u8]) -> Vec<u8> {
+/// Encodes a pair of a name and a message.
+fn encode_map_entry(name: &str, message: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     put_bytes(&mut out, 1, name.as_bytes());
     put_bytes(&mut out, 2, message);
     out
 }
 
-fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    put_varint(out, u64::from(number) << 3 | 2);
+fn put_bytes(out: &mut Vec<u8>, field_number: u32, bytes: &[u8]) {
+    put_varint(
+        out,
+        u64::from(field_number) << 3 | WIRE_TYPE_LENGTH_DELIMITED,
+    );
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-fn put_integer(out: &mut Vec<u8>, number: u32, value: u64) {
-    put_varint(out, u64::from(number) << 3);
+fn put_integer(out: &mut Vec<u8>, field_number: u32, value: u64) {
+    put_varint(out, u64::from(field_number) << 3);
     put_varint(out, value);
 }
 
-fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
+fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
     }
-    out.push(number as u8);
+    out.push(value as u8);
 }

@@ -1,4 +1,4 @@
-//! Tests what clients of v2 need from the document.
+//! Tests that the OpenAPI v2 document contains what its clients need.
 
 use std::fmt::Write;
 
@@ -6,45 +6,47 @@ use super::super::tests::SERVED;
 use super::*;
 
 fn built_in_document() -> Value {
-    serde_json::from_slice(&hashed_document(&SERVED, &[], false)[HASH_BYTES..]).unwrap()
+    let is_protobuf = false;
+    let bytes = hash_and_document(&SERVED, &[], is_protobuf);
+    serde_json::from_slice(&bytes[HASH_BYTES..]).unwrap()
 }
 
 #[test]
 fn every_reference_has_its_definition() {
     let document = built_in_document();
     let mut pending = vec![&document];
-    let mut references = 0;
+    let mut reference_count = 0;
     while let Some(value) = pending.pop() {
         if let Some(target) = value["$ref"].as_str() {
             let name = target.strip_prefix("#/definitions/").unwrap();
             assert!(document["definitions"][name].is_object(), "{name}");
-            references += 1;
+            reference_count += 1;
         }
         pending.extend(value.as_object().into_iter().flat_map(Map::values));
         pending.extend(value.as_array().into_iter().flatten());
     }
-    assert!(references > 100, "{references}");
+    assert!(reference_count > 100, "{reference_count}");
     let deployment = &document["definitions"]["io.k8s.api.apps.v1.Deployment"];
     assert_eq!(
         deployment["x-kubernetes-group-version-kind"],
         json!([{"group": "apps", "version": "v1", "kind": "Deployment"}])
     );
-    let port = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
+    let int_or_string = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
     assert_eq!(
-        document["definitions"][port],
+        document["definitions"][int_or_string],
         json!({"type": "string", "format": "int-or-string"})
     );
 }
 
 #[test]
-fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
+fn operations_have_parameters_and_responses_in_the_v2_format() {
     let document = built_in_document();
-    let item = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"];
+    let path_item = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"];
     assert_eq!(
-        item["parameters"][0],
+        path_item["parameters"][0],
         json!({"name": "name", "in": "path", "required": true, "type": "string", "uniqueItems": true})
     );
-    let patch = &item["patch"];
+    let patch = &path_item["patch"];
     let parameters = patch["parameters"].as_array().unwrap();
     let find_parameter = |name: &str| {
         parameters
@@ -55,7 +57,7 @@ fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
     assert_eq!(find_parameter("dryRun")["type"], "string");
     assert_eq!(find_parameter("body")["in"], "body");
     assert!(patch["requestBody"].is_null());
-    let response_schema = |method: &str| item[method]["responses"]["200"]["schema"].clone();
+    let response_schema = |method: &str| path_item[method]["responses"]["200"]["schema"].clone();
     let deployment = "#/definitions/io.k8s.api.apps.v1.Deployment";
     assert_eq!(response_schema("patch"), json!({"$ref": deployment}));
     assert_eq!(response_schema("delete"), json!({"type": "object"}));
