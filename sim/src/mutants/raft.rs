@@ -86,7 +86,7 @@ pub const MUTANTS: &[Mutant] = &[
         "half_is_a_majority",
         "two of four voters count as a majority",
         500,
-        &[(QUORUM, "    voters / 2 + 1", "    voters.div_ceil(2)")],
+        &[(QUORUM, "    voter_count / 2 + 1", "    voter_count.div_ceil(2)")],
     ),
     mutant(
         "joint_half_votes",
@@ -104,8 +104,8 @@ pub const MUTANTS: &[Mutant] = &[
         2_000,
         &[(
             QUORUM,
-            "            quorum_index.min(self::quorum_index(&self.outgoing, &matched))",
-            "            quorum_index",
+            "            index.min(majority_index(&self.outgoing, &matched))",
+            "            index",
         )],
     ),
     mutant(
@@ -114,8 +114,8 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             QUORUM,
-            "        let quorum_index = quorum_index(&self.voters, &matched);",
-            "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let quorum_index = quorum_index(&all, &matched);",
+            "        let index = majority_index(&self.voters, &matched);",
+            "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let index = majority_index(&all, &matched);",
         )],
     ),
     mutant(
@@ -124,8 +124,8 @@ pub const MUTANTS: &[Mutant] = &[
         2_000,
         &[(
             REPLICATION,
-            "let advances = reached > self.log.commit() && reached >= leadership.first_index;",
-            "let advances = reached > self.log.commit();",
+            "replicated_index > self.log.commit() && replicated_index >= leadership.first_index;",
+            "replicated_index > self.log.commit();",
         )],
     ),
     mutant(
@@ -281,8 +281,8 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             REPLICATION,
-            "if waiting > 0 && waiting + bytes > self.config.uncommitted_bytes_max {",
-            "if waiting > usize::MAX / 2 && bytes > self.config.uncommitted_bytes_max {",
+            "if uncommitted_bytes > 0\n",
+            "if uncommitted_bytes > usize::MAX / 2\n",
         )],
     ),
     mutant(
@@ -547,8 +547,8 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             TRANSFER,
-            "target.is_some_and(|progress| progress.matched == last)",
-            "target.is_some()",
+            "target_progress.is_some_and(|progress| progress.matched == last)",
+            "target_progress.is_some()",
         )],
     ),
     mutant(

@@ -41,8 +41,8 @@ pub const MUTANTS: &[Mutant] = &[
             ),
             (
                 OUTCOMES,
-                "        assert!(known.is_none(), \"a known proposal is not executed again\");\n        self.order.push_back(id);\n",
-                "        if known.is_none() {\n            self.order.push_back(id);\n        }\n",
+                "        assert!(\n            previous.is_none(),\n            \"a proposal's outcome should be stored only once\"\n        );\n        self.order.push_back(id);\n",
+                "        if previous.is_none() {\n            self.order.push_back(id);\n        }\n",
             ),
         ],
     },
@@ -92,8 +92,8 @@ pub const MUTANTS: &[Mutant] = &[
         budget: 2_000,
         patches: &[(
             APPLY,
-            "            history: History::after(view.revision()),",
-            "            history: History::after(0),",
+            "            history: History::starting_after(view.revision()),",
+            "            history: History::starting_after(0),",
         )],
     },
     Mutant {
