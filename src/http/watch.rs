@@ -145,7 +145,7 @@ struct StartPlan {
 
 impl StartPlan {
     fn of(call: &Call) -> Result<Self, Status> {
-        let revision = read::revision(&call.query)?;
+        let revision = read::requested_revision(&call.query)?;
         let send_initial = call.query.optional_flag("sendInitialEvents");
         let version_match = call.query.text("resourceVersionMatch");
         if send_initial.is_some() && version_match != "NotOlderThan" {

@@ -222,7 +222,7 @@ impl Cluster {
         if let Some((pod, node)) = terminated_pod.and_then(|pod| Some((pod, node_name(pod)?))) {
             // Remember the images of finished pods too. For example, the next pod of a CronJob needs the same image.
             self.update_node(&node.into(), |state| {
-                state.remember_images(&image_hashes(pod))
+                state.remember_images(&image_hashes(pod));
             });
         }
         let pod = pod.filter(|pod| !is_terminated(pod));

@@ -60,7 +60,7 @@ struct Rule<'a> {
     /// The index of the rule's topology in the [`TopologyMap`].
     topology: usize,
     /// Whether the rule belongs to [`RuleScope::Group`].
-    is_group_rule: bool,
+    has_group_scope: bool,
     kind: RuleKind<'a>,
     /// Whether the rule selects the pod itself.
     selects_itself: bool,
@@ -129,7 +129,7 @@ impl<'a> Neighbours<'a> {
         let (topology_map, mut work) = topology_maps.get_or_build(cluster, pod, queries.collect());
         for rule in &mut rules {
             rule.topology = topology_map.topology_index(rule.topology_key);
-            rule.is_group_rule = topology_map.is_wide(rule.topology);
+            rule.has_group_scope = topology_map.is_wide(rule.topology);
             rule.tally =
                 Tally::new(topology_map.zero_counts(rule.topology, rule.kind.node_inclusion()));
         }
@@ -341,8 +341,8 @@ impl<'a> Neighbours<'a> {
         let rules = self.rules.iter();
         rules.filter(move |rule| match scope {
             RuleScope::All => true,
-            RuleScope::Group => rule.is_group_rule,
-            RuleScope::Node => !rule.is_group_rule,
+            RuleScope::Group => rule.has_group_scope,
+            RuleScope::Node => !rule.has_group_scope,
         })
     }
 
@@ -356,7 +356,7 @@ impl<'a> Neighbours<'a> {
             };
             let domain = self.topology_map.domain(rule.topology, node)?;
             let needed = rule.min_needed_for(spread, rule.tally.get(domain)?);
-            (!rule.is_group_rule && spread.is_required && needed > rule.min_count(spread))
+            (!rule.has_group_scope && spread.is_required && needed > rule.min_count(spread))
                 .then_some((index, needed))
         });
         conditions.next()
@@ -408,7 +408,7 @@ impl<'a> Neighbours<'a> {
                         affinity_cost -= weight * (count.unwrap_or(0) + placed_count);
                     }
                     Some(TermKind::Affinity) => {
-                        affinity_cost -= HARD_AFFINITY_WEIGHT * placed_count
+                        affinity_cost -= HARD_AFFINITY_WEIGHT * placed_count;
                     }
                     _ => {}
                 },
@@ -459,7 +459,7 @@ fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>
     let rule = |topology_key, kind, selects_itself| Rule {
         topology_key,
         topology: 0,
-        is_group_rule: false,
+        has_group_scope: false,
         kind,
         selects_itself,
         counts_own_class: false,

@@ -299,7 +299,7 @@ async fn a_second_process_on_a_machine_does_not_displace_the_first() {
             first.node.id.to_string()
         );
     }
-    assert_eq!(*first.node.ended.borrow(), None);
+    assert_eq!(*first.node.exit_reason.borrow(), None);
     drop(first);
     wait_for_process(&client, "n4", &second.node.id.to_string()).await;
 }
@@ -321,13 +321,13 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     let second = Host::start(&net, second, 5).await;
     let expected = second.node.id.to_string();
     wait_for_process(&client, "n4", &expected).await;
-    assert_eq!(*first.node.ended.borrow(), None, "should still be running");
+    assert_eq!(*first.node.exit_reason.borrow(), None, "should still be running");
     net.cut_off.borrow_mut().remove(&address);
     eventually("the first process ends", || {
-        first.node.ended.borrow().is_some()
+        first.node.exit_reason.borrow().is_some()
     })
     .await;
-    let reason = first.node.ended.borrow().clone().unwrap();
+    let reason = first.node.exit_reason.borrow().clone().unwrap();
     for fragment in ["\"n4\"", &expected, &peer_address(5)] {
         assert!(reason.contains(fragment), "{reason}");
     }
@@ -335,7 +335,7 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
         sleep(Duration::from_secs(1)).await;
         assert_eq!(registered_process_id(&client, "n4").await, expected);
     }
-    assert_eq!(*second.node.ended.borrow(), None);
+    assert_eq!(*second.node.exit_reason.borrow(), None);
 }
 
 /// The restored Node object refers to the previous process, which is dead. The new process listens at the same address.
@@ -383,7 +383,7 @@ async fn assert_keeps_its_name(mut worker: Options) {
     let hosts = restore::start_three(&net, &bucket, 100).await;
     assert_eq!(restore::epoch(&hosts[0]), Some(1));
     wait_for_process(&hosts[0].client(&net), "n4", &worker_id).await;
-    assert_eq!(*worker.node.ended.borrow(), None);
+    assert_eq!(*worker.node.exit_reason.borrow(), None);
 }
 
 #[actix::test]

@@ -165,7 +165,7 @@ async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
     assert_eq!(revision(&record), EPOCH_1_REVISION);
 
     assert_eq!(
-        *survivor.node.ended.borrow(),
+        *survivor.node.exit_reason.borrow(),
         None,
         "the winner should keep running"
     );
@@ -319,15 +319,15 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
             "{promised:?}"
         );
         sleep(Duration::from_secs(60)).await;
-        assert_eq!(*n1.node.ended.borrow(), None, "n1 should still be running");
+        assert_eq!(*n1.node.exit_reason.borrow(), None, "n1 should still be running");
         let mut new_session = None;
         if opens_new_session {
             new_session = Some(open_session(&net, &n1).await);
         } else {
             leader.send(&FromDialler::Link(ToNode::Poll)).unwrap();
         }
-        eventually("n1 exits", || n1.node.ended.borrow().is_some()).await;
-        let reason = n1.node.ended.borrow().clone().unwrap();
+        eventually("n1 exits", || n1.node.exit_reason.borrow().is_some()).await;
+        let reason = n1.node.exit_reason.borrow().clone().unwrap();
         assert!(reason.contains("promised a later epoch"), "{reason}");
         drop(new_session);
     }
@@ -527,7 +527,7 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
         })
         .await;
         assert_eq!(
-            *host.node.ended.borrow(),
+            *host.node.exit_reason.borrow(),
             None,
             "the node should keep running"
         );

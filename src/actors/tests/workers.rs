@@ -345,7 +345,7 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
             );
         }
     }
-    assert_eq!(*worker.node.ended.borrow(), None);
+    assert_eq!(*worker.node.exit_reason.borrow(), None);
 }
 
 /// If a worker could choose the IP range of its pods, the other nodes would send all packets for that range to the

@@ -257,7 +257,7 @@ impl SchemaParser {
                 }
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => {
-                    schema.cel_rules = self.parse_cel_rules(value, &key_path())
+                    schema.cel_rules = self.parse_cel_rules(value, &key_path());
                 }
                 "uniqueItems" if *value == json!(true) => {
                     let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
@@ -271,7 +271,7 @@ impl SchemaParser {
                 "nullable" | "uniqueItems" => {}
                 _ => {
                     has_constraints |=
-                        self.parse_constraint(&mut constraints, name, value, &key_path(), members)
+                        self.parse_constraint(&mut constraints, name, value, &key_path(), members);
                 }
             }
         }

@@ -52,7 +52,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
     },
     rules: Rules {
         set_defaults: |object| {
-            set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000)
+            set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000);
         },
         validate: flow_control::flow_schema,
         ..BASE_RULES

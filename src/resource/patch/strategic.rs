@@ -159,7 +159,7 @@ fn merge_list(
                 deleted_ids.insert(required_element_id(element, key)?);
             }
             Directive::Merge => {
-                elements_to_merge.push((required_element_id(element, key)?, object))
+                elements_to_merge.push((required_element_id(element, key)?, object));
             }
         }
     }

@@ -153,26 +153,25 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
 }
 
 fn conflict_error(conflicts: &[Conflict]) -> Status {
-    let message = match conflicts {
-        [single] => format!(
+    let message = if let [single] = conflicts {
+        format!(
             "Apply failed with 1 conflict: conflict with {}: {}",
             single.owner, single.field
-        ),
-        _ => {
-            let mut message = format!("Apply failed with {} conflicts:", conflicts.len());
-            let mut owner = "";
-            for conflict in conflicts {
-                if conflict.owner != owner {
-                    owner = &conflict.owner;
-                    message += " conflicts with ";
-                    message += owner;
-                    message += ":";
-                }
-                message += "\n- ";
-                message += &conflict.field;
+        )
+    } else {
+        let mut message = format!("Apply failed with {} conflicts:", conflicts.len());
+        let mut owner = "";
+        for conflict in conflicts {
+            if conflict.owner != owner {
+                owner = &conflict.owner;
+                message += " conflicts with ";
+                message += owner;
+                message += ":";
             }
-            message
+            message += "\n- ";
+            message += &conflict.field;
         }
+        message
     };
     let causes = conflicts.iter().map(|conflict| {
         (

@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(annotations.len(), 2);
         let mut notes = Notes::default();
         (0..100).for_each(|index| {
-            notes.add("p/a".to_owned(), &format!("{index}{}", "é".repeat(9_000)))
+            notes.add("p/a".to_owned(), &format!("{index}{}", "é".repeat(9_000)));
         });
         (0..60).for_each(|index| notes.add_failure(json!(index)));
         let annotations = notes.finish();

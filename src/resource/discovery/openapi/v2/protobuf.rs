@@ -201,7 +201,7 @@ fn put_field(out: &mut Vec<u8>, field_number: u32, encoding: Encoding, name: &st
             &encode_map_entry(name, &encode_any(value)),
         ),
         Encoding::AnyList => {
-            items().for_each(|item| put_bytes(out, field_number, &encode_any(item)))
+            items().for_each(|item| put_bytes(out, field_number, &encode_any(item)));
         }
         Encoding::WrappedStrings => {
             let mut inner = Vec::new();
