@@ -67,7 +67,7 @@ impl CertificateSigner {
             match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(state_update)) => {
-                    pending.extend(requests.update_yielding(&state_update).await)
+                    pending.extend(requests.update_yielding(&state_update).await);
                 }
                 // The timeout means that the periodic check is due.
                 Err(_) => {}

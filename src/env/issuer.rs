@@ -145,7 +145,7 @@ impl Issuer {
         let attempted_at = cache.attempted_at;
         match fetched {
             Ok(keys) => {
-                (cache.keys, cache.fetched_at, cache.last_error) = (keys, attempted_at, None)
+                (cache.keys, cache.fetched_at, cache.last_error) = (keys, attempted_at, None);
             }
             Err(last_error) => {
                 tracing::warn!(

@@ -90,7 +90,7 @@ impl Renderer {
             }
             (Form::Table, _) => out.put_json(&self.table_row(value, revision, now)),
             (Form::PartialMetadata, _) => {
-                out.put_json(&to_partial_metadata(decode_stored(value, revision)))
+                out.put_json(&to_partial_metadata(decode_stored(value, revision)));
             }
         }
     }

@@ -249,11 +249,11 @@ mod tests {
         match payload.len() {
             length @ 0..126 => frame.push(MASKED | length as u8),
             length @ 126..0x1_0000 => {
-                frame.push(MASKED | 126);
+                frame.push(MASKED + 126);
                 frame.extend((length as u16).to_be_bytes());
             }
             length => {
-                frame.push(MASKED | 127);
+                frame.push(MASKED + 127);
                 frame.extend((length as u64).to_be_bytes());
             }
         }

@@ -114,12 +114,13 @@ def harms(attack):
 
 
 def attacks(names):
-    """The attacks with these names. An attack is a function of a file whose only parameter is `attacker`."""
+    """The attacks with these names. An attack is a function whose only parameter is `attacker`, and that its file never calls."""
     for name in names or sorted(file.stem for file in Path(__file__).parent.glob("*.py") if file.stem not in NO_ATTACKS):
         file, _, wanted = name.partition(".")
-        functions = vars(importlib.import_module(file)).values()
-        found = [one for one in functions if hasattr(one, "__code__") and one.__code__.co_varnames[: one.__code__.co_argcount] == ("attacker",)]
-        found = [(f"{file}.{one.__name__}", one) for one in found if one.__module__ == file and wanted in ("", one.__name__)]
+        module = importlib.import_module(file)
+        text = Path(module.__file__).read_text()
+        functions = [one for one in re.findall(r"^def (\w+)\(attacker\):", text, re.MULTILINE) if len(re.findall(rf"\b{one}\(", text)) == 1]
+        found = [(f"{file}.{one}", getattr(module, one)) for one in functions if wanted in ("", one)]
         yield from found or sys.exit(f"there is no attack {name}")
 
 

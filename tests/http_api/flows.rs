@@ -57,7 +57,7 @@ fn limited_level(shares: u32, limit_response: Value) -> Value {
 async fn api_with_one_seat(limit_response: Value) -> impl Api {
     let (backend, _) = start().await;
     let mut state = state(&backend);
-    state.read = StuckBackend(backend).start().recipient();
+    state.get_view = StuckBackend(backend).start().recipient();
     let api = init_service(kagero::http::app(state)).await;
     let allow_all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
     let rule = json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [allow_all]});

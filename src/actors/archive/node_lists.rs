@@ -102,7 +102,7 @@ impl NodeLists {
         let writing = async move {
             me.do_send(WriteFinished(
                 write_if_changed(&archive_owner, saved_nodes).await,
-            ))
+            ));
         };
         ctx.spawn(writing.into_actor(self));
     }

@@ -109,8 +109,8 @@ type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 /// The proxy rules of all Ingresses.
 pub(super) struct Rules<'a> {
     lookup: &'a dyn ObjectLookup,
-    path_rules: Vec<Rule>,
-    default_backend_rules: Vec<Rule>,
+    for_paths: Vec<Rule>,
+    for_default_backends: Vec<Rule>,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
     /// How many more endpoints may be listed before [`ALL_ENDPOINTS_MAX`] is reached.
@@ -122,8 +122,8 @@ impl<'a> Rules<'a> {
     pub(super) fn new(lookup: &'a dyn ObjectLookup) -> Self {
         Self {
             lookup,
-            path_rules: Vec::new(),
-            default_backend_rules: Vec::new(),
+            for_paths: Vec::new(),
+            for_default_backends: Vec::new(),
             endpoints: RefCell::default(),
             endpoint_budget: Cell::new(ALL_ENDPOINTS_MAX),
         }
@@ -133,8 +133,8 @@ impl<'a> Rules<'a> {
     pub(super) fn into_rules(mut self) -> Vec<Rule> {
         // Among equally specific rules, the first one wins. So default backends go last, and get only the requests that
         // no other rule matches.
-        self.path_rules.append(&mut self.default_backend_rules);
-        self.path_rules
+        self.for_paths.append(&mut self.for_default_backends);
+        self.for_paths
     }
 
     /// Adds the rules of an Ingress.
@@ -170,7 +170,7 @@ impl<'a> Rules<'a> {
                 let route = self.route(key, &path.backend, &settings);
                 let route = access_control.apply_to(route, needs_tls(&host));
                 let (path, rewrite) = path_match(path, &settings);
-                self.path_rules.push(Rule {
+                self.for_paths.push(Rule {
                     host: host.clone(),
                     path,
                     rewrite,
@@ -185,7 +185,7 @@ impl<'a> Rules<'a> {
         for host in hosts {
             let route = self.route(key, backend, &settings);
             let route = access_control.apply_to(route, needs_tls(&host));
-            self.default_backend_rules.push(Rule {
+            self.for_default_backends.push(Rule {
                 host,
                 path: PathMatch::Prefix("/".to_owned()),
                 rewrite: None,

@@ -392,7 +392,7 @@ impl LeaderState {
                 }
                 "persistentvolumeclaims" => drop(objects.insert(ReadTarget::Claim(key()))),
                 "persistentvolumes" => {
-                    objects.extend(self.claim_of(&change.key).map(ReadTarget::Claim))
+                    objects.extend(self.claim_of(&change.key).map(ReadTarget::Claim));
                 }
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 _ => {}

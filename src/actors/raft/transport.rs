@@ -31,7 +31,7 @@ const DIAL_DELAY_MS_MAX: u64 = 400;
 struct Link {
     address: String,
     /// Identifies this link, so that late messages from an earlier link to the same peer can be ignored.
-    link_id: u64,
+    id: u64,
     state: State,
     backoff: Backoff,
 }
@@ -100,7 +100,7 @@ impl RaftTransport {
             dialling
                 .into_actor(self)
                 .map(move |result, transport, ctx| {
-                    transport.on_dialled(peer, link_id, result, ctx)
+                    transport.on_dialled(peer, link_id, result, ctx);
                 }),
         );
     }
@@ -139,7 +139,7 @@ impl RaftTransport {
 
     fn link(&mut self, peer: PeerId, link_id: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&peer);
-        link.filter(|link| link.link_id == link_id)
+        link.filter(|link| link.id == link_id)
     }
 
     /// Pauses before the next attempt to dial. The pause grows with each failure.
@@ -180,7 +180,7 @@ impl RaftTransport {
                 self.last_link_id += 1;
                 Ok(vacant.insert(Link {
                     address,
-                    link_id: self.last_link_id,
+                    id: self.last_link_id,
                     state: State::Idle,
                     backoff: Backoff::default(),
                 }))
@@ -205,7 +205,7 @@ impl RaftTransport {
             State::BackingOff => {}
             State::Idle => {
                 link.state = State::Connecting { latest: envelopes };
-                let (link_id, address) = (link.link_id, link.address.clone());
+                let (link_id, address) = (link.id, link.address.clone());
                 self.dial(peer, link_id, address, ctx);
             }
         }

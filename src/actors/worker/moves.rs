@@ -133,7 +133,7 @@ impl Moves {
         let moves = self.clone();
         let task_name = format!("fetch {key} {move_id}");
         self.spawn_once(task_name, async move {
-            moves.fetch_until_done(&key, move_id).await
+            moves.fetch_until_done(&key, move_id).await;
         });
     }
 

@@ -109,7 +109,7 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
     match fs::remove_dir(&directory) {
         // A mount point cannot be removed, so the emptied directory stays.
         Err(error) if is_mount_point_error(&error) => {
-            print_stderr(format_args!("emptied {path_text}"))
+            print_stderr(format_args!("emptied {path_text}"));
         }
         removed => {
             removed.with_context(context)?;

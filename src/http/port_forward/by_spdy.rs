@@ -42,7 +42,7 @@ async fn write_frames(
             OutgoingFrame::Pong(id) => writer.pong(id).await?,
             OutgoingFrame::Data(stream, bytes) => writer.send_data(stream, &bytes, false).await?,
             OutgoingFrame::LastData(stream, bytes) => {
-                writer.send_data(stream, &bytes, true).await?
+                writer.send_data(stream, &bytes, true).await?;
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use kagero::resource::account_token::Claims;
-use kagero::resource::bound_objects::BoundMetadata;
+use kagero::resource::bound_objects::BoundMetadataCache;
 use kagero::store::Store;
 use kagero_trust::{Authorities, ClusterSecret, Realm, TokenKeys};
 
@@ -24,7 +24,7 @@ pub fn run(data: &[u8]) {
         if let Ok(claims) = serde_json::from_slice::<Claims>(&claims) {
             let now = Timestamp::from_second(1_800_000_000).unwrap();
             // The store is empty, so the token's ServiceAccount cannot exist.
-            let user = claims.user(&Store::new().view(), &BoundMetadata::default(), now);
+            let user = claims.user(&Store::new().view(), &BoundMetadataCache::default(), now);
             assert!(
                 user.is_err(),
                 "a token without an account was accepted: {user:?}"

@@ -387,7 +387,7 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
         let (_, mut from_node) = open(&session, 1, term, OWN_ID).await;
         match from_node.recv().await {
             Some(ToLeader::Evicting(Some(millis))) => {
-                assert!(millis.abs_diff(20_000) < 100, "{millis}")
+                assert!(millis.abs_diff(20_000) < 100, "{millis}");
             }
             other => panic!("{other:?}"),
         }
