@@ -26,7 +26,7 @@ use crate::actors::membership::voters::Membership;
 use crate::actors::metrics::{ClusterMetrics, MachineMetrics, RaftMetrics};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::dial;
-use crate::actors::protocol::messages::Submit;
+use crate::actors::protocol::messages::{SnapshotStatus, Submit};
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::{LeaderListener, PeerListeners, RaftPeer};
@@ -58,6 +58,14 @@ pub(super) struct OutboundActors {
     pub(super) admission: Admission,
 }
 
+/// The metrics that the Raft peer and the actors that work with it report.
+struct Metrics {
+    snapshots: SnapshotMetrics,
+    raft: RaftMetrics,
+    cluster: ClusterMetrics,
+    machines: MachineMetrics,
+}
+
 impl Consensus {
     /// Starts the Raft peer. The other actors are started inside `RaftPeer::create`, because they need the peer's address
     /// and the peer needs their addresses.
@@ -69,42 +77,35 @@ impl Consensus {
         registry: &Registry,
     ) -> Result<Self, StartError> {
         let voters = options.voters;
-        let snapshot_metrics = SnapshotMetrics::new(registry)?;
-        let raft_metrics = RaftMetrics::new(registry)?;
-        let cluster_metrics = ClusterMetrics::new(registry)?;
-        let machine_metrics = MachineMetrics::new(registry)?;
+        let metrics = Metrics::new(registry)?;
         let (sender, cluster_view) = watch::channel(None);
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         let mut actors = None;
         let peer = RaftPeer::create(|ctx| {
             let peer = ctx.address();
-            let (status_sender, snapshot_status) = watch::channel(None);
             let archive_owner =
                 keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
-            let store_service =
-                StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters)
-                    .with_status_sources(snapshot_status, cluster_metrics.usage());
-            let store_service = store_service
-                .with_pod_security(options.pod_security)
-                .start();
+            let addrs = (peer.clone(), rpc_client.clone());
+            let (store_service, status_sender) =
+                start_store_service(env, options, id, addrs, sender, &metrics.cluster);
             let outbound = OutboundActors::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
             let (rpc, writer, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
             let membership = Membership::new(id, peer.clone(), writer, rpc, voters, cloud).start();
             let writers = (&submit, store_service.clone().recipient());
-            let inputs = (machine_metrics, cluster_view.clone());
+            let inputs = (metrics.machines, cluster_view.clone());
             let machines = keepers::machine_keeper(env, options, writers, inputs);
             let addrs = (submit.clone(), peer.clone(), &membership);
             let sources = (&outbound, &cluster_view);
-            let informer = start_informer(env, options, addrs, sources, cluster_metrics, machines);
+            let informer = start_informer(env, options, addrs, sources, metrics.cluster, machines);
             let mut leader_listeners = vec![
                 LeaderListener::of(&membership),
                 LeaderListener::of(&informer),
                 keepers::start_manifests(env, options, &submit, &peer),
-                keepers::start_quota_alarm(env, &submit, raft_metrics.quota_metrics()),
+                keepers::start_quota_alarm(env, &submit, metrics.raft.quota_metrics()),
             ];
             let snapshot_actors = archive_owner.clone().map(|archive_owner| {
-                let reporting = (snapshot_metrics, status_sender);
+                let reporting = (metrics.snapshots, status_sender);
                 keepers::start_snapshots(env, options, &submit, archive_owner, reporting)
             });
             let (save_now, snapshot_listeners) = snapshot_actors.unzip();
@@ -116,7 +117,7 @@ impl Consensus {
             };
             actors = Some((store_service, membership, archive_owner, save_now, outbound));
             let config = options.consensus.clone();
-            RaftPeer::new(id, config, clock, entropy, listeners, raft_metrics.clone())
+            RaftPeer::new(id, config, clock, entropy, listeners, metrics.raft.clone())
                 .with_history(options.history)
                 .with_memory_limit(env.machine.clone(), options.process_memory_bytes)
         });
@@ -127,7 +128,7 @@ impl Consensus {
             peer,
             store_service,
             membership,
-            raft_metrics,
+            raft_metrics: metrics.raft,
             cluster_view,
             archive_owner,
             save_now,
@@ -157,6 +158,33 @@ impl OutboundActors {
             admission,
         }
     }
+}
+
+impl Metrics {
+    fn new(registry: &Registry) -> Result<Self, StartError> {
+        Ok(Self {
+            snapshots: SnapshotMetrics::new(registry)?,
+            raft: RaftMetrics::new(registry)?,
+            cluster: ClusterMetrics::new(registry)?,
+            machines: MachineMetrics::new(registry)?,
+        })
+    }
+}
+
+/// Starts the store service. Also returns the sender that tells the service the status of the snapshots.
+fn start_store_service(
+    env: &Env,
+    options: &Options,
+    id: PeerId,
+    (peer, rpc_client): (Addr<RaftPeer>, Addr<RpcClient>),
+    view_sender: watch::Sender<Option<ClusterView>>,
+    metrics: &ClusterMetrics,
+) -> (Addr<StoreService>, watch::Sender<Option<SnapshotStatus>>) {
+    let (status_sender, snapshot_status) = watch::channel(None);
+    let store_service = StoreService::new(id, view_sender, peer, rpc_client, env, options.voters)
+        .with_status_sources(snapshot_status, metrics.usage())
+        .with_pod_security(options.pod_security);
+    (store_service.start(), status_sender)
 }
 
 /// Starts the actor that sends Raft's messages to the other peers.

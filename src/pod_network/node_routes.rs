@@ -338,14 +338,6 @@ impl NodeRoutes {
             return table.delete_table();
         }
         let mut table = with_chains(table.recreate_table(), wireguard::mtu(self.mtu));
-        let tunnel = format!("{WIREGUARD_DEVICE}\0");
-        let drop_unless_wireguard = |device| {
-            [
-                meta(device, R0),
-                differs(R0, tunnel.as_bytes()),
-                verdict(&Verdict::Drop),
-            ]
-        };
         if let Some(pods) = self.options.always_encrypted.and_then(|all| all.of(family)) {
             table = table.add_rule("leaving", &drop_unencrypted_to_pods(pods));
         }
@@ -430,6 +422,15 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
         .add_chain("forward", hook("filter", HookPoint::Forward, -150))
         .add_rule("forward", &[&tcp_to_tunnel[..], &limit].concat())
         .add_chain(LAST_CHAIN, hook("nat", HookPoint::PostRouting, 99))
+}
+
+/// Drops packets unless `device`, their input or output device, is WireGuard's.
+fn drop_unless_wireguard(device: Meta) -> [Expression; 3] {
+    [
+        meta(device, R0),
+        differs(R0, format!("{WIREGUARD_DEVICE}\0").as_bytes()),
+        verdict(&Verdict::Drop),
+    ]
 }
 
 /// Drops packets for the range `pods` that would leave by a device that is not Kagero's, e.g. by the default route.

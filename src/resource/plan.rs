@@ -16,12 +16,10 @@ use serde_json::Value;
 use super::custom;
 use super::kinds::registry::{AnyKind, Row};
 use super::outside::Question;
-use super::rbac::{self, Authorizer, MASTERS, User};
+use super::rbac::{Authorizer, MASTERS, User};
 use super::request::{
-    Annotations, PatchType, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status,
-    Verb,
+    Annotations, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status, Verb,
 };
-use super::schema::json::min_encoded_bytes;
 use super::validate::{self, Causes};
 use super::webhook::conditions::StepBudget;
 use super::webhook::notes::Notes;
@@ -60,6 +58,7 @@ mod tests;
 mod unsupported_fields;
 mod update;
 mod webhooks;
+mod work;
 
 pub use account::{ROOT_CA, TOKENS_ANNOTATION};
 pub use admission::charged_namespace;
@@ -68,11 +67,8 @@ pub use definitions::CLEANUP_FINALIZER;
 pub use delete::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
 pub use subresources::scale_of;
 pub use webhooks::may_need_webhooks;
+pub use work::{EXPENSIVE_WORK_BYTES, work_bytes};
 
-/// The result of [`work_bytes`] for expensive requests, such as deleting a collection of thousands of objects.
-pub const EXPENSIVE_WORK_BYTES: usize = 1 << 20;
-/// This many list insertions or removals in a JSON patch take as long as planning the rest of the request.
-const SHIFTS_PER_PLAN: usize = 16;
 /// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
 /// expect.
 const OBJECT_BYTES_MAX: usize = 1_536 * 1024;
@@ -216,83 +212,6 @@ fn plan_verb(ctx: &Context<'_>, inputs: &mut PlanInputs<'_>) -> Result<Plan, Sta
         }
         (_, Some(name)) => subresources::plan(ctx, name, inputs),
     }
-}
-
-/// Estimates the work of planning a request, as the number of bytes read: the request's body and the stored object.
-/// The caller uses the estimate to tell cheap requests from expensive ones.
-pub fn work_bytes(view: &View, request: &Request) -> usize {
-    let body_bytes = match &request.verb {
-        // A few bytes of patch can copy an object many times.
-        Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => EXPENSIVE_WORK_BYTES,
-        // An eviction reads all PodDisruptionBudgets of its namespace.
-        _ if request.subresource.as_deref() == Some("eviction") => EXPENSIVE_WORK_BYTES,
-        Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => min_encoded_bytes(body),
-        Verb::Delete(_) | Verb::Connect(_) => 0,
-        Verb::DeleteCollection { .. } => EXPENSIVE_WORK_BYTES,
-    };
-    let resource = &request.resource;
-    let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
-    // Even a small custom object may be expensive, depending on its schema.
-    let is_custom = matches!(kind, Some(AnyKind::Custom(_)));
-    // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
-    let is_subject_to_admission = !request.is_internal() || request.options.heard.is_some();
-    let needs_cel_evaluation = is_subject_to_admission
-        && kind
-            .as_ref()
-            .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.row()));
-    // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
-    let is_expensive = is_custom
-        || needs_cel_evaluation
-        // The object is copied for each webhook, and each answer may be large.
-        || request.options.heard.is_some()
-        || resource.group == super::webhook::GROUP
-        || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
-    let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
-        let key = kind.row().key(request.namespace.as_deref(), name);
-        let record = view.get(&key)?;
-        Some(record.value.len())
-    });
-    // Authorizing these requests reads the roles and bindings of the cluster and of the namespace.
-    let may_create = request.name.is_some() && stored_bytes.is_none();
-    let is_checked_by_planner = [rbac::GROUP, "certificates.k8s.io"].contains(&&*resource.group)
-        || resource.plural == "services";
-    let reads_roles = !request.groups.is_empty() && (may_create || is_checked_by_planner);
-    if is_expensive || reads_roles {
-        return EXPENSIVE_WORK_BYTES;
-    }
-    let bytes = body_bytes + stored_bytes.unwrap_or(0) + related::work_bytes(view, request);
-    bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
-}
-
-/// How many operations of a JSON patch insert into a list or remove from it. Each shifts all elements that follow.
-fn count_shifts(verb: &Verb) -> usize {
-    let Verb::Patch(PatchType::Json, patch) = verb else {
-        return 0;
-    };
-    let is_shift = |operation: &&Value| {
-        let segment = operation["path"]
-            .as_str()
-            .and_then(|path| path.rsplit('/').next());
-        let is_in_list = segment.is_some_and(|segment| {
-            // `-` is the position after the last element, and `-1` is the last element.
-            segment != "-"
-                && segment
-                    .bytes()
-                    .all(|byte| byte == b'-' || byte.is_ascii_digit())
-        });
-        is_in_list && matches!(operation["op"].as_str(), Some("add" | "remove"))
-    };
-    patch
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(is_shift)
-        .count()
-}
-
-fn has_copy_or_move(patch: &Value) -> bool {
-    let mut operations = patch.as_array().into_iter().flatten();
-    operations.any(|operation| matches!(operation["op"].as_str(), Some("copy" | "move")))
 }
 
 impl PlannedReply {

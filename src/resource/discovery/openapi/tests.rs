@@ -153,6 +153,14 @@ fn built_in_document(group: &str) -> Value {
     document(&kinds, group, "v1").unwrap()
 }
 
+/// Asserts that a request or response of the operation `id` refers to the schema of this type, or has no schema.
+#[track_caller]
+fn assert_body_type(body: &Value, type_name: Option<&str>, id: &str) {
+    let schema = &body["content"]["application/json"]["schema"];
+    let expected = type_name.map_or(Value::Null, |name| reference(&component_name(name)));
+    assert_eq!(*schema, expected, "{id}");
+}
+
 #[test]
 fn operations_describe_their_requests_and_responses() {
     let paths = &built_in_document("apps")["paths"];
@@ -211,18 +219,8 @@ fn operations_describe_their_requests_and_responses() {
     ] {
         let operation = &paths[path][method];
         assert_eq!(operation["operationId"], id);
-        let schema = |body: &Value| body["content"]["application/json"]["schema"].clone();
-        let reference_to = |name| reference(&component_name(name));
-        assert_eq!(
-            schema(&operation["requestBody"]),
-            request.map_or(Value::Null, reference_to),
-            "{id}"
-        );
-        assert_eq!(
-            schema(&operation["responses"]["200"]),
-            reference_to(response),
-            "{id}"
-        );
+        assert_body_type(&operation["requestBody"], request, id);
+        assert_body_type(&operation["responses"]["200"], Some(response), id);
     }
 }
 

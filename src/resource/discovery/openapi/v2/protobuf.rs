@@ -201,7 +201,7 @@ fn put_field(out: &mut Vec<u8>, field_number: u32, encoding: Encoding, name: &st
             &encode_map_entry(name, &encode_any(value)),
         ),
         Encoding::AnyList => {
-            items().for_each(|item| put_bytes(out, field_number, &encode_any(item)))
+            items().for_each(|item| put_bytes(out, field_number, &encode_any(item)));
         }
         Encoding::WrappedStrings => {
             let mut inner = Vec::new();
@@ -231,16 +231,19 @@ fn put_field(out: &mut Vec<u8>, field_number: u32, encoding: Encoding, name: &st
         Encoding::Parameters => {
             items().for_each(|item| put_bytes(out, field_number, &encode_parameter(item)));
         }
-        Encoding::Responses => {
-            let mut inner = Vec::new();
-            for (code, response) in value.as_object().into_iter().flatten() {
-                let mut wrapper = Vec::new();
-                put_bytes(&mut wrapper, 1, &encode_object(response, response_field));
-                put_bytes(&mut inner, 1, &encode_map_entry(code, &wrapper));
-            }
-            put_bytes(out, field_number, &inner);
-        }
+        Encoding::Responses => put_bytes(out, field_number, &encode_responses(value)),
     }
+}
+
+/// Encodes the responses of an operation as pairs of a status code and a wrapped response.
+fn encode_responses(responses: &Value) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (code, response) in responses.as_object().into_iter().flatten() {
+        let mut wrapper = Vec::new();
+        put_bytes(&mut wrapper, 1, &encode_object(response, response_field));
+        put_bytes(&mut out, 1, &encode_map_entry(code, &wrapper));
+    }
+    out
 }
 
 /// Encodes a parameter. Body, path and query parameters have different message types. The message is wrapped in outer

@@ -1,0 +1,156 @@
+//! Tests of which connections NetworkPolicies allow, and of the limits on their rules and selectors.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+fn pod(namespace: &str, name: &str, octet: u8, port: u16) -> (ObjectKey, Arc<Pod>) {
+    let pod = json!({
+        "metadata": {"labels": {"app": name}},
+        "spec": {"nodeName": "n1", "containers": [{"ports": [{"name": "http", "containerPort": port}]}]},
+        "status": {"podIP": format!("10.42.1.{octet}"), "phase": "Running"},
+    });
+    let pod = serde_json::from_value(pod).unwrap();
+    (ObjectKey::new(namespace, name), Arc::new(pod))
+}
+
+fn policies_of(spec: Value) -> PodPolicies {
+    let spec = serde_json::from_value(spec).unwrap();
+    let policy = NetworkPolicy {
+        spec: Some(spec),
+        ..NetworkPolicy::default()
+    };
+    let namespace = |name: &str| {
+        let json = json!({"metadata": {"labels": {"team": name}}});
+        let namespace = serde_json::from_value(json).unwrap();
+        (ObjectKey::new("", name), Arc::new(namespace))
+    };
+    pod_policies(&Cluster {
+        policies: vec![(ObjectKey::new("a", "p"), Arc::new(policy))],
+        pods: vec![
+            pod("a", "db", 2, 5432),
+            pod("a", "web", 3, 80),
+            pod("b", "web", 4, 8080),
+        ],
+        namespaces: vec![namespace("a"), namespace("b")],
+        nodes: ["n1".to_owned()].into(),
+    })
+}
+
+#[test]
+fn a_namespace_cannot_use_up_the_kernels_rules() {
+    let allowed = |count: u16| {
+        let ports: Vec<Value> = (1..=count).map(|port| json!({"port": port})).collect();
+        let block = |third: u16| json!({"ipBlock": {"cidr": format!("10.9.{third}.0/24")}});
+        let from: Vec<Value> = (0..count).map(block).collect();
+        let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"from": from, "ports": ports}]});
+        let result = policies_of(spec);
+        [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
+    };
+    // 70 blocks times 70 ports are 4,900 rules, just below `RULES_MAX`. No policy selects the third pod.
+    assert_eq!(allowed(70), [Some(70), Some(70), None]);
+    assert_eq!(allowed(71), [Some(0), Some(0), None]);
+}
+
+#[test]
+fn a_namespace_with_too_many_selectors_is_cut_off() {
+    let allowed = |count: usize| {
+        let from = vec![json!({"podSelector": {}}); count];
+        let spec =
+            json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}, {"from": from}]});
+        let result = policies_of(spec);
+        [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
+    };
+    assert_eq!(allowed(SELECTORS_MAX), [Some(2), Some(2), None]);
+    assert_eq!(allowed(SELECTORS_MAX + 1), [Some(0), Some(0), None]);
+}
+
+#[test]
+fn no_more_rules_are_built_for_a_pod_that_will_be_cut_off() {
+    let to_port = |port: u16| AllowRule {
+        peers: Peers::All,
+        ports: tcp([(port, port)]),
+    };
+    let (mut all, mut rules) = (BTreeSet::new(), 0);
+    allow(&mut all, &mut rules, [1, 1].into_iter().map(to_port));
+    assert_eq!(rules, 1, "equal rules count once");
+    allow(&mut all, &mut rules, (1..=u16::MAX).map(to_port));
+    assert_eq!(all.len(), RULES_MAX + 1);
+}
+
+fn address(last_octet: u8) -> IpAddr {
+    IpAddr::from([10, 42, 1, last_octet])
+}
+
+fn pods<const N: usize>(last_octets: [u8; N]) -> Peers {
+    Peers::Pods(Arc::new(last_octets.map(address).into()))
+}
+
+fn tcp<const N: usize>(ranges: [(u16, u16); N]) -> BTreeSet<PortRange> {
+    let protocol = Protocol::Tcp;
+    ranges
+        .map(|(first, last)| PortRange {
+            protocol,
+            first,
+            last,
+        })
+        .into()
+}
+
+#[test]
+fn a_selected_pod_allows_only_what_the_rules_allow() {
+    let policies = policies_of(
+        json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"]}),
+    );
+    let db = PodPolicy {
+        ingress: Some(BTreeSet::new()),
+        egress: None,
+    };
+    assert_eq!(policies[&address(2)], db);
+    assert_eq!(
+        policies[&address(3)],
+        PodPolicy::default(),
+        "a pod that is not selected has an unrestricted entry"
+    );
+    assert_eq!(policies.len(), 3);
+}
+
+#[test]
+fn peers_are_chosen_by_their_labels_and_those_of_their_namespace() {
+    let ingress = |from: Value| {
+        let spec = json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"],
+            "ingress": [{"from": from, "ports": [{"port": "http"}, {"port": 1, "endPort": 9}]}]});
+        policies_of(spec)[&address(2)].ingress.clone().unwrap()
+    };
+    let ports = tcp([(1, 9), (5432, 5432)]);
+    let web = json!({"matchLabels": {"app": "web"}});
+    let team = json!({"matchLabels": {"team": "b"}});
+    for (from, peers) in [
+        (json!([]), Peers::All),
+        (json!([{"podSelector": web}]), pods([3])),
+        (
+            json!([{"podSelector": web, "namespaceSelector": {}}]),
+            pods([3, 4]),
+        ),
+        (json!([{"namespaceSelector": team}]), pods([4])),
+    ] {
+        let allowed = AllowRule {
+            peers,
+            ports: ports.clone(),
+        };
+        assert_eq!(ingress(from.clone()), [allowed].into(), "{from}");
+    }
+}
+
+#[test]
+fn a_named_port_is_looked_up_in_the_destination_pod() {
+    let spec = json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Egress"], "egress": [
+        {"to": [{"podSelector": {"matchLabels": {"app": "web"}}, "namespaceSelector": {}}], "ports": [{"port": "http"}]},
+    ]});
+    let egress = policies_of(spec)[&address(2)].egress.clone().unwrap();
+    let to = |last, port| AllowRule {
+        peers: pods([last]),
+        ports: tcp([(port, port)]),
+    };
+    assert_eq!(egress, [to(3, 80), to(4, 8080)].into());
+}
