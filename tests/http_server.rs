@@ -462,9 +462,11 @@ async fn an_idle_watch_ends_with_its_client_despite_trailing_bytes() {
     }
 }
 
-/// An earlier version counted the headers of a watch as an unfinished request for as long as the watch lasted.
+/// The server limits the total size of the request heads (request line and headers) that are still arriving. The head
+/// of an open watch has arrived, so it must no longer count. Together, the 800 heads in this test exceed the limit, and
+/// `open_watch` asserts that each watch is answered.
 #[actix_web::test]
-async fn watches_with_long_heads_leave_room_for_others() {
+async fn open_watches_do_not_count_against_the_limit_for_request_heads() {
     let server = Server::start_with_limit(1_000);
     let long_header = format!("a: {}\r\n", "b".repeat(HEAD_BYTES_MAX - 1_000));
     let mut watches = Vec::new();
@@ -506,8 +508,9 @@ async fn a_client_gets_its_answer_although_its_body_is_not_read() {
     assert!(answer.contains("connection: close\r\n"), "{answer}");
 }
 
-/// Returns requests with and without bodies, and the words that the answers must contain, in order. The namespaces have
-/// invalid names, so each error message repeats a name. The answer to the last request has no word in the list.
+/// Returns pipelined requests with and without bodies. For each request except the last, also returns a text that its
+/// answer must contain. The POST requests create namespaces with invalid names, so each answer is an error that quotes
+/// the name.
 fn pipelined_requests() -> (String, Vec<String>) {
     let post = "POST /api/v1/namespaces HTTP/1.1\r\nhost: a\r\n";
     let body = |name: &str| format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
@@ -524,7 +527,7 @@ fn pipelined_requests() -> (String, Vec<String>) {
              {first_bytes:x}\r\n{first}\r\n{second_bytes:X};a=b\r\n{second}\r\n0\r\n\r\n"
         )
     };
-    let (mut requests, mut words) = (Vec::new(), Vec::new());
+    let (mut requests, mut expected_texts) = (Vec::new(), Vec::new());
     for n in 0..4 {
         let (one, other) = (format!("Bad_{n}"), format!("Worse_{n}"));
         requests.extend([
@@ -532,10 +535,10 @@ fn pipelined_requests() -> (String, Vec<String>) {
             "GET /version HTTP/1.1\r\nhost: a\r\n\r\n".to_owned(),
             in_chunks(&other),
         ]);
-        words.extend([one, "gitVersion".to_owned(), other]);
+        expected_texts.extend([one, "gitVersion".to_owned(), other]);
     }
     requests.push("GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".to_owned());
-    (requests.concat(), words)
+    (requests.concat(), expected_texts)
 }
 
 proptest! {
@@ -544,7 +547,7 @@ proptest! {
     /// Requests are answered in their order, however the client's bytes are split.
     #[test]
     fn split_requests_are_answered_in_order(piece_sizes in prop::collection::vec(1_usize..400, 1..20)) {
-        let (requests, words) = pipelined_requests();
+        let (requests, expected_texts) = pipelined_requests();
         let answers = actix_rt::System::new().block_on(async {
             let server = Server::start();
             let (mut read, mut write) = tokio::io::split(server.stream().await);
@@ -565,11 +568,11 @@ proptest! {
             tokio::time::timeout(TIMEOUT, both).await.unwrap().1.unwrap();
             answers
         });
-        prop_assert_eq!(answers.matches("HTTP/1.1 ").count(), words.len() + 1);
+        prop_assert_eq!(answers.matches("HTTP/1.1 ").count(), expected_texts.len() + 1);
         let mut rest = &answers[..];
-        for word in words {
-            let found = rest.find(&word);
-            prop_assert!(found.is_some(), "no {} in its place: {}", word, answers);
+        for expected_text in expected_texts {
+            let found = rest.find(&expected_text);
+            prop_assert!(found.is_some(), "no {} in its place: {}", expected_text, answers);
             rest = &rest[found.unwrap()..];
         }
         prop_assert!(rest.ends_with("ok"), "{}", answers);

@@ -11,8 +11,8 @@ use commands::{bench_core, core, list, measure, repeat, run};
 use sim::chaos::ChaosArgs;
 use sim::mutants::MutantsArgs;
 
-/// With the default allocator, allocation takes about a tenth of a run's CPU time. With mimalloc, it takes half as
-/// long.
+/// With the default allocator, allocation takes about a tenth of a run's CPU time. mimalloc halves the time spent on
+/// allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -25,13 +25,16 @@ Examples:
   sim run --scenario partition --seed 7 -v             one seed, its trace on stdout
   sim run --scenario partition --seed 7 --trace t.txt  the same into a file
   sim run --scenario spot_storm --seed 7 --minimise    if it fails, shows the fewest faults that make it fail
-  sim repeat --scenario spot_storm --seeds 20          each in two processes; shows where the traces part
+  sim repeat --scenario spot_storm --seeds 20          runs each seed twice; shows where the two traces first differ
   sim measure --scenario leader_lost --seeds 100       failover, redundancy, recovery: p50, p99, max (--json)
   sim core --runs 100000                               consensus core and store alone, many short runs
   sim core --seed 7 --runs 1 --trace                   one of them, its timeline on stdout
   sim chaos --seeds 5                                  real processes on a real network (as root), a minute of faults a seed
 
-Exit codes: 0 all runs held, 1 a run failed, two runs differ or a fault never happened, 2 wrong usage.";
+Exit codes:
+  0  all runs passed
+  1  a run failed, two runs of one seed differed, or a fault that a scenario must cover never happened
+  2  wrong usage";
 
 /// Runs Kagero in a simulated world: the shipped program under faults, one run per seed.
 #[derive(Parser)]

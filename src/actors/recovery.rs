@@ -455,7 +455,7 @@ impl Dependencies {
         plan: &RecoveryPlan,
         record: &super::protocol::messages::RecoveryRecord,
     ) -> Result<Revision, Status> {
-        let operations = recovery_record::operations(record, &mut self.entropy);
+        let operations = recovery_record::writes_to_store(record, &mut self.entropy);
         let survivors = plan.survivors();
         let survivors = survivors.map(|(id, member, _)| (id, member.contact.clone()));
         let cluster = ClusterId {

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::epoch::initial_state::{EndedEpoch, initial_state_writes};
 use super::leader::informer::{
-    CacheBegan, CacheChanged, CacheEnded, CacheGrew, CacheReader, Informer,
+    CacheChanged, CacheCompleted, CacheEnded, CacheGrew, CacheReader, Informer,
 };
 use super::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use crate::env::workers::WorkerThreads;
@@ -187,7 +187,7 @@ impl LeaderHandle {
     where
         A: Actor<Context = Context<A>>
             + Handler<CacheGrew>
-            + Handler<CacheBegan>
+            + Handler<CacheCompleted>
             + Handler<CacheChanged>
             + Handler<CacheEnded>,
     {

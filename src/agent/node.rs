@@ -26,7 +26,7 @@ use super::render::{self, NodeInfo};
 use super::status;
 use super::supplies::Resource;
 use super::types::{ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
-use crate::resource::cache::pods::{Requests, has_left_nothing_on_node, is_unique};
+use crate::resource::cache::pods::{Requests, has_finished_without_containers, is_unique};
 
 /// A node's agent.
 ///
@@ -298,7 +298,7 @@ impl Agent {
                 continue;
             };
             let existing = self.pods.get(&pod.uid);
-            if has_left_nothing_on_node(&wanted.pod)
+            if has_finished_without_containers(&wanted.pod)
                 && existing.is_none_or(PodState::is_empty_on_node)
             {
                 // The pod has ended without ever running here. Forget it at once, because this node may have rejected

@@ -16,7 +16,7 @@ use super::hash::spec_hash;
 use super::maps::{DataByName, ReferencedObjects};
 use super::resolver::Resolver;
 use crate::resource::cache::pods::ephemeral_containers;
-use crate::resource::cache::reads::{ReadTarget, reads};
+use crate::resource::cache::reads::{ReadTarget, objects_read_by};
 
 /// A pod's UID. A node looks up all data of a pod by this UID.
 pub type Uid = String;
@@ -61,7 +61,7 @@ impl DesiredPod {
         let ephemeral = ephemeral_containers(&pod);
         Self {
             hashes: containers.chain(&ephemeral).map(hash).collect(),
-            reads: reads(&pod),
+            reads: objects_read_by(&pod),
             pod,
             fresh,
         }

@@ -17,7 +17,7 @@ use super::print_stderr;
 use super::secret_source::SecretSource;
 use super::status::items;
 use crate::actors::protocol::registration::read_registration;
-use crate::resource::cache::reads::{ReadTarget, reads};
+use crate::resource::cache::reads::{ReadTarget, objects_read_by};
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted with kubectl
@@ -146,7 +146,7 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
 fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
     let pods = items(pods).iter();
     let pods = pods.filter_map(|pod| serde_json::from_value(pod.clone()).ok());
-    let reads = pods.flat_map(|pod| reads(&pod));
+    let reads = pods.flat_map(|pod| objects_read_by(&pod));
     reads
         .filter_map(|read| match read {
             ReadTarget::Secret(key) => Some(format!("  {key}")),

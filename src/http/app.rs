@@ -141,7 +141,7 @@ fn log(request: &HttpRequest, code: u16, elapsed: Duration) {
     let identity = extensions.get::<Identity>();
     tracing::debug!(
         user = identity.map(|identity| &*identity.user.name),
-        sender = identity.and_then(|identity| Some(&*identity.sender.as_ref()?.name)),
+        sender = identity.and_then(|identity| Some(&*identity.impersonator.as_ref()?.name)),
         method = %request.method(),
         uri = %request.uri(),
         code,

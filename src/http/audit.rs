@@ -149,7 +149,8 @@ fn build_record(
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();
     let user = identity.map(|identity| truncated(&identity.user.name));
-    let sender = identity.and_then(|identity| Some(truncated(&identity.sender.as_ref()?.name)));
+    let sender =
+        identity.and_then(|identity| Some(truncated(&identity.impersonator.as_ref()?.name)));
     // With impersonation, `user` names the real sender, and `as` names the impersonated user.
     let mut line = json!({
         "time": time::text(context.wall()),

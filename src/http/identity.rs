@@ -35,7 +35,7 @@ pub(super) struct Identity {
     /// The user on whose behalf the request is executed.
     pub(super) user: User,
     /// The user who really sent the request, if the request impersonates `user`.
-    pub(super) sender: Option<Box<User>>,
+    pub(super) impersonator: Option<Box<User>>,
     /// The claims of the sender's token, if the sender is a ServiceAccount.
     pub(super) claims: Option<Box<Claims>>,
     /// The sender's token, if the sender is a ServiceAccount.
@@ -132,7 +132,7 @@ impl Identity {
     fn new(user: User, claims: Option<Box<Claims>>) -> Self {
         Self {
             user,
-            sender: None,
+            impersonator: None,
             claims,
             token: None,
         }

@@ -33,6 +33,9 @@ use crate::resource::{ObjectKey, Status};
 /// server's version.
 const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
+/// Reads this node's newest state, without waiting for a particular revision.
+const ANY_REVISION: Consistency = Consistency::AtLeast(0);
+
 /// How often the permissions of an open watch, log, command or forwarded port are checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(4);
 
@@ -41,7 +44,7 @@ impl Context {
     pub(super) async fn policy(&self) -> Result<Rc<Policy>, Status> {
         let view = match (self.state.newest_view)() {
             Some(view) => view,
-            None => self.view(Consistency::AtLeast(0)).await?,
+            None => self.view(ANY_REVISION).await?,
         };
         Ok(self.policy_cache.update_to(view))
     }
@@ -70,7 +73,7 @@ impl Context {
         access: &Access<'_>,
         bindings: &mut Vec<Option<ObjectKey>>,
     ) -> bool {
-        let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
+        let Ok(view) = self.view(ANY_REVISION).await else {
             return identity.user.is_master();
         };
         if let Some(claims) = &identity.claims
@@ -81,11 +84,11 @@ impl Context {
             return false;
         }
         let user = &identity.user;
-        let sender = identity.sender.as_deref().unwrap_or(user);
+        let real_user = identity.impersonator.as_deref().unwrap_or(user);
         let mut needed_permissions = vec![(user, *access)];
-        if identity.sender.is_some() && !sender.is_master() {
+        if identity.impersonator.is_some() && !real_user.is_master() {
             let permissions = identity::impersonation_permissions(user).into_iter();
-            needed_permissions.extend(permissions.map(|permission| (sender, permission)));
+            needed_permissions.extend(permissions.map(|permission| (real_user, permission)));
         }
         bindings.resize(needed_permissions.len(), None);
         let mut policy = self.policy_cache.update_to(view);
@@ -104,7 +107,7 @@ impl Context {
                 return false;
             }
         }
-        !policy.is_revoked(&sender.name)
+        !policy.is_revoked(&real_user.name)
     }
 
     /// Fails with 403 unless the client has the permission `access`. Then waits for a seat, which is a concurrency slot
@@ -146,7 +149,9 @@ pub(super) async fn admit(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse<BoxBody>, Error> {
-    let may_stay_connected = context.state.signer.keys().is_none() || has_certificate(&request);
+    // A node has no signing keys if it is a worker, or if the cluster has no secret. Such a node checks no credentials.
+    let checks_credentials = context.state.signer.keys().is_some();
+    let may_stay_connected = !checks_credentials || has_certificate(&request);
     let (mut response, is_unauthenticated) = match identify(&context, &request).await {
         Ok(identity) => {
             let is_unauthenticated = identity == Identity::anonymous();
@@ -189,8 +194,8 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
                 tokio::task::yield_now().await;
             }
         }
-        let sender = std::mem::replace(&mut identity.user, user);
-        identity.sender = Some(Box::new(sender));
+        let impersonator = std::mem::replace(&mut identity.user, user);
+        identity.impersonator = Some(Box::new(impersonator));
     }
     if !path.starts_with("/api/") && !path.starts_with("/apis/") {
         context
@@ -220,13 +225,15 @@ pub(super) async fn until_permission_lost(
     identity: &Identity,
     access: &Access<'_>,
 ) {
-    let (mut verified_keys, mut bindings) = (None, Vec::new());
+    // Two caches that make the repeated checks cheap: the signing keys with which the token was last verified, and the
+    // RBAC bindings that last granted the permissions.
+    let (mut cached_keys, mut cached_bindings) = (None, Vec::new());
     while context
-        .is_still_allowed(identity, access, &mut bindings)
+        .is_still_allowed(identity, access, &mut cached_bindings)
         .await
     {
         if let Some(token) = &identity.token
-            && !token.is_signed_by(context.state.signer.keys(), &mut verified_keys)
+            && !token.is_signed_by(context.state.signer.keys(), &mut cached_keys)
         {
             return;
         }

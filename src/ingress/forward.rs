@@ -503,7 +503,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Removes the headers in `names`, including spellings with `_` instead of `-`, which many backends treat as the same
 /// header.
-pub(crate) fn remove_header_spellings(headers: &mut HeaderMap, names: &[&str]) {
+pub(crate) fn remove_headers_in_any_spelling(headers: &mut HeaderMap, names: &[&str]) {
     let is_same_byte =
         |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
     let is_listed = |sent: &str| {
@@ -540,7 +540,7 @@ pub(crate) fn rewrite_headers_for_backend(
     client: Client,
 ) {
     remove_hop_by_hop(headers);
-    remove_header_spellings(headers, &PROXY_HEADERS);
+    remove_headers_in_any_spelling(headers, &PROXY_HEADERS);
     join_cookies(headers);
     // This proxy sends `100 Continue` itself, when it starts to read the body.
     headers.remove(header::EXPECT);

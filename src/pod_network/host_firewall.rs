@@ -4,7 +4,8 @@
 //!
 //! ```nft
 //! table ip kagero_counters {
-//!   set nodes             { type ipv4_addr }   # in the chains' names, `names` stands for DNS
+//!   set nodes             { type ipv4_addr }
+//!   # The next two chains count DNS queries.
 //!   chain before_names    { type filter hook input priority -5;   iifname "kgp*" udp dport 53 counter }
 //!   chain after_names     { type filter hook input priority 1000; iifname "kgp*" udp dport 53 counter }
 //!   chain before_port_7443 { …; ip saddr @nodes udp dport 7443 counter }   # and so on
@@ -45,7 +46,7 @@ enum Traffic {
     Dns,
     /// From other nodes to this UDP port.
     Tunnel(u16),
-    /// From a node port to a pod of another machine, on a route without a tunnel.
+    /// From a NodePort to a pod of another machine, on a route without a tunnel.
     Forwarded,
 }
 
@@ -100,7 +101,7 @@ impl Traffic {
                 let pods = pod_ranges.first();
                 let trusted = format!("--zone=trusted --add-source={pods}");
                 let remedy = remedy(format!("from {pods}"), trusted);
-                format!("this machine's firewall drops pods' questions for names: {remedy}")
+                format!("this machine's firewall drops pods' DNS queries: {remedy}")
             }
             Self::Tunnel(port) => {
                 let remedy = remedy(format!("{port}/udp"), format!("--add-port={port}/udp"));
@@ -179,20 +180,22 @@ impl HostFirewall {
     /// Reads the counters and updates `is_dropped`. Returns false if another program has removed the counters.
     fn read_counters(&mut self) -> Result<bool, KernelError> {
         for entry in &mut self.counters {
-            // Read the counter `before` a second time, after the counter `after`. A packet that passes between the first two
-            // readings is then included in `counts_at_last_pass`, and is not later taken for a missing packet.
-            let [before, after] = POSITIONS.map(|(position, _)| entry.traffic.chain(position));
+            // Take three readings: in front of the firewall, behind it, and in front of it again. A packet may pass
+            // between the first two readings. The third reading includes that packet, so it is not later taken for a
+            // missing packet.
+            let [chain_before, chain_after] =
+                POSITIONS.map(|(position, _)| entry.traffic.chain(position));
             let mut counts = Vec::new();
-            for chain in [&before, &after, &before] {
+            for chain in [&chain_before, &chain_after, &chain_before] {
                 let counted = self.nftables.counted_packets(entry.family, TABLE, chain);
                 counts.extend(counted.step("read nftables")?);
             }
-            let [before, after, before_again] = counts[..] else {
+            let [arrived, passed, arrived_by_now] = counts[..] else {
                 return Ok(false);
             };
-            if after != entry.counts_at_last_pass[1] {
-                (entry.counts_at_last_pass, entry.is_dropped) = ([before_again, after], false);
-            } else if before >= entry.counts_at_last_pass[0] + MISSING_PACKETS_MIN {
+            if passed != entry.counts_at_last_pass[1] {
+                (entry.counts_at_last_pass, entry.is_dropped) = ([arrived_by_now, passed], false);
+            } else if arrived >= entry.counts_at_last_pass[0] + MISSING_PACKETS_MIN {
                 entry.is_dropped = true;
             }
         }

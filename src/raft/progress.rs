@@ -34,12 +34,12 @@ pub enum State {
 pub struct SnapshotTransfer {
     /// The snapshot. `None` until the state machine provides one, and again after the member was silent for a long time.
     pub snapshot: Option<Arc<Snapshot>>,
-    /// Chunks that the member has received without a gap.
+    /// The highest number of chunks that the member has reported as received without a gap.
     pub acked: u64,
     /// Chunks sent.
     pub sent: u64,
-    /// The number of chunks that the member last reported, which may be less than `acked`. After a silence, the
-    /// transfer resumes from this chunk.
+    /// The number of chunks in the member's latest reply. It is less than `acked` if that reply was delayed, or if the
+    /// member has discarded its chunks. If `acked` does not grow for an election timeout, the transfer resumes here.
     pub reported: u64,
     /// When `acked` last grew, or when the chunks after it were last assumed lost.
     pub progressed_at: Duration,
@@ -57,7 +57,8 @@ pub struct Progress {
     pub next: Index,
     /// The highest commit index sent to the member.
     pub commit_sent: Index,
-    /// The newest read round that the member has answered.
+    /// The newest read round that the member has answered. In a read round, the leader confirms with a quorum that it
+    /// still leads (`read.rs`). Read rounds are unrelated to the rounds of [`CatchUp`].
     pub round: u64,
     /// The newest read round sent to the member.
     pub round_sent: u64,
@@ -117,7 +118,8 @@ impl Progress {
     /// True if the member is replicating, has answered recently, and has answered since the last idle pause began.
     pub fn is_responsive(&self, config: &Config, now: Duration) -> bool {
         matches!(self.state, State::Replicate)
-            && self.heard_at + config.idle_pause() >= self.paused_until
+            // The last pause began at `paused_until - idle_pause()`, and `heard_at` must not be earlier.
+&& self.heard_at + config.idle_pause() >= self.paused_until
             && self.silent_for(now) < config.election_timeout / 2
     }
 

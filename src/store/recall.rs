@@ -18,7 +18,8 @@ pub enum RecallResult {
 }
 
 impl Store {
-    /// Looks up a proposal. The caller guarantees that the proposal did not commit at or before the revision `since`.
+    /// Looks up a proposal. `since` must be a revision from before the proposal was first sent, so that any commit of
+    /// the proposal has a higher revision.
     pub fn recall(&self, id: ProposalId, since: Revision) -> RecallResult {
         match self.outcomes.get(id) {
             Some(outcome) => RecallResult::Applied(outcome.clone()),

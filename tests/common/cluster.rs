@@ -9,7 +9,7 @@ use kagero::agent::render::{ConfigError, Context, NodeInfo, container, sandbox, 
 use kagero::agent::{Assignment, Data, Exit, PodRef, ServiceLinks, TOKENS};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 use kagero::resource::cache::Decode;
-use kagero::resource::cache::reads::{ReadTarget, reads};
+use kagero::resource::cache::reads::{ReadTarget, objects_read_by};
 use kagero::resource::node_reads::{ClusterScopedObjects, PodClusterRefs};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -83,8 +83,7 @@ impl<A: Api> Cluster<'_, A> {
             pod: pod.clone(),
             ..Assignment::default()
         };
-        // `reads` lists the objects that the pod refers to.
-        for read in reads(pod) {
+        for read in objects_read_by(pod) {
             let key = read.key();
             let plural = match read {
                 ReadTarget::ConfigMap(_) => "configmaps",

@@ -16,7 +16,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
-use kagero::actors::leader::informer::CacheBegan;
+use kagero::actors::leader::informer::CacheCompleted;
 use kagero::actors::leader::outside_metrics::{MetricServers, MetricsReader};
 use kagero::actors::protocol::messages::{Consistency, GetView, Submit};
 use kagero::control::{Controller, Extensions, RootCa};
@@ -491,7 +491,7 @@ async fn autoscalers_get_metrics_from_extension_servers() {
     let (cache, _) = Cache::fill(&view);
     let (reader, mut metric_values) = MetricsReader::new(servers, move || Some(view.clone()));
     let reader = reader.start();
-    reader.do_send(CacheBegan { term: 1, cache });
+    reader.do_send(CacheCompleted { term: 1, cache });
     let metric_values = metric_values
         .wait_for(|metric_values| metric_values.len() == 2)
         .await

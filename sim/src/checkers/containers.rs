@@ -22,12 +22,12 @@ pub struct UnjustifiedStop {
     pub why: &'static str,
 }
 
-/// Checks a stopped container; `may_stop` is true if a fault or a client's action gives this machine a reason to stop
-/// containers. `views` are the states that the nodes have published.
+/// Checks a stopped container. `has_reason_to_stop` is true if a fault or a client's action explains why this machine
+/// stops containers. `views` are the states that the nodes have published.
 pub fn check(
     machine: &str,
     stop: &ContainerStop,
-    may_stop: bool,
+    has_reason_to_stop: bool,
     views: &BTreeMap<String, ClusterView>,
 ) -> Result<(), UnjustifiedStop> {
     let unjustified = |why| UnjustifiedStop {
@@ -36,7 +36,7 @@ pub fn check(
         pod: stop.pod.name.clone(),
         why,
     };
-    if !may_stop {
+    if !has_reason_to_stop {
         return Err(unjustified("although that machine had no fault"));
     }
     if is_wanted_by_leader(stop, views) {
@@ -52,13 +52,14 @@ pub fn is_wanted_by_leader(stop: &ContainerStop, views: &BTreeMap<String, Cluste
     let newest_term = views.values().map(epoch_and_term).max();
     let mut leaders = views.values().filter(|view| view.soft_state.leads);
     let leader = leaders.find(|view| Some(epoch_and_term(view)) == newest_term);
-    leader.is_some_and(|leader| is_wanted(&leader.view, stop))
+    let leader_store = leader.map(|leader| &leader.view);
+    leader_store.is_some_and(|store| is_wanted(store, stop))
 }
 
 /// Whether the container's pod still exists, is not being deleted, and has not ended.
-fn is_wanted(view: &View, stop: &ContainerStop) -> bool {
+fn is_wanted(store: &View, stop: &ContainerStop) -> bool {
     let key = format!("pods/{}/{}", stop.pod.namespace, stop.pod.name);
-    let Some(record) = view.get(&key) else {
+    let Some(record) = store.get(&key) else {
         return false;
     };
     let pod: Value = serde_json::from_slice(&record.value).unwrap_or_default();
@@ -119,10 +120,11 @@ mod tests {
     /// Why the stop is a violation; empty if the stop is allowed.
     fn violation_reason(
         stop: &ContainerStop,
-        may_stop: bool,
+        has_reason_to_stop: bool,
         views: &BTreeMap<String, ClusterView>,
     ) -> &'static str {
-        check("n3", stop, may_stop, views).map_or_else(|unjustified| unjustified.why, |()| "")
+        check("n3", stop, has_reason_to_stop, views)
+            .map_or_else(|unjustified| unjustified.why, |()| "")
     }
 
     #[test]

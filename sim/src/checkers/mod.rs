@@ -173,8 +173,8 @@ impl Checks {
                 }
                 continue;
             }
-            let may_stop = world.may_stop(&machine, stop.started_at);
-            containers::check(&machine, &stop, may_stop, &views)?;
+            let has_reason_to_stop = world.may_stop(&machine, stop.started_at);
+            containers::check(&machine, &stop, has_reason_to_stop, &views)?;
         }
         if should_compare {
             replicas::check(&views)?;

@@ -61,15 +61,16 @@ pub(crate) fn describe(
     record
 }
 
-/// Returns the writes that store the record. They are applied when the epoch begins.
-pub(crate) fn operations(record: &RestoreRecord, entropy: &mut dyn RngCore) -> Vec<Operation> {
+/// Returns the writes that store the record as a ConfigMap. They are applied when the epoch begins. The ConfigMap's UID
+/// is generated from `entropy`.
+pub(crate) fn writes_to_store(record: &RestoreRecord, entropy: &mut dyn RngCore) -> Vec<Operation> {
     let data = json!({
         "time": record.time,
         "source": record.source,
         "ageSeconds": record.age_seconds.to_string(),
         "mayBeLost": record.may_be_lost,
     });
-    RESTORE.operations(record.epoch, record, data, entropy)
+    RESTORE.writes_to_store(record.epoch, record, data, entropy)
 }
 
 /// The record of an epoch, if the epoch began with a restore and the record still exists.

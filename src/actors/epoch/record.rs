@@ -25,7 +25,7 @@ pub(crate) struct RecordKind(pub(crate) &'static str);
 impl RecordKind {
     /// Returns the writes that store the record when the epoch begins. `data` holds further ConfigMap entries, which
     /// summarise the record for people. Its entry `time` becomes the ConfigMap's creation time.
-    pub(crate) fn operations(
+    pub(crate) fn writes_to_store(
         self,
         epoch: u64,
         record: &impl Serialize,

@@ -69,8 +69,12 @@ fn describe_possible_loss(plan: &RecoveryPlan, winner: &str) -> String {
     )
 }
 
-/// Returns the writes that store the record. They are applied when the epoch begins.
-pub(crate) fn operations(record: &RecoveryRecord, entropy: &mut dyn RngCore) -> Vec<Operation> {
+/// Returns the writes that store the record as a ConfigMap. They are applied when the epoch begins. The ConfigMap's UID
+/// is generated from `entropy`.
+pub(crate) fn writes_to_store(
+    record: &RecoveryRecord,
+    entropy: &mut dyn RngCore,
+) -> Vec<Operation> {
     // A member's field `dead` holds the evidence of its death, and is empty for a survivor.
     let dead_members = record.members.iter().filter(|m| !m.dead.is_empty());
     let lines: Vec<_> = dead_members
@@ -82,7 +86,7 @@ pub(crate) fn operations(record: &RecoveryRecord, entropy: &mut dyn RngCore) -> 
         "dead": lines.join("\n"),
         "mayBeLost": record.may_be_lost,
     });
-    RECOVERY.operations(record.epoch, record, data, entropy)
+    RECOVERY.writes_to_store(record.epoch, record, data, entropy)
 }
 
 /// The record of an epoch, if the epoch began with a recovery and the record still exists.
@@ -168,7 +172,7 @@ mod tests {
         let mut record = describe(&plan(), "n1");
         record.time = "2026-11-21T00:00:00Z".to_owned();
         let mut store = Store::new();
-        let operations = operations(&record, &mut Entropy::from_seed(1));
+        let operations = writes_to_store(&record, &mut Entropy::from_seed(1));
         store.begin_epoch(3, &operations);
         assert_eq!(find(&store.view(), 3), Some(record));
         assert_eq!(find(&store.view(), 2), None);

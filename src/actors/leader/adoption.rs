@@ -33,7 +33,7 @@ pub(super) struct Adoption {
     /// The pod's namespace and name.
     pub(super) key: ObjectKey,
     /// What was lost, for use in messages: "binding" or "object".
-    pub(super) lost: &'static str,
+    pub(super) lost_part: &'static str,
     /// The pod as it will be stored.
     pub(super) pod: Pod,
     /// The write. A conflict means that another write came first.
@@ -120,7 +120,7 @@ fn plan_adoption(
             &object,
             expected_revision,
         ),
-        lost: if stored.is_some() {
+        lost_part: if stored.is_some() {
             "binding"
         } else {
             "object"
@@ -354,7 +354,7 @@ mod tests {
         unbound["metadata"]["labels"] = json!({ "of": "the store" });
         let mut store = store(&[unbound]);
         let adopted = adopt_into(&store, &[held_pod(&pod("unbound", None), "Running")]);
-        assert_eq!((adopted.len(), adopted[0].lost), (1, "binding"));
+        assert_eq!((adopted.len(), adopted[0].lost_part), (1, "binding"));
         let write = || adopted[0].transaction.clone();
         let outcome = apply(&mut store, write());
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");

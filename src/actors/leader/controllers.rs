@@ -21,7 +21,7 @@ use actix::prelude::*;
 use tokio::sync::watch;
 
 use super::effort::SlowStepDetector;
-use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::control::{
     Controller, EventFilter, EventTtl, OUTCOME_WRITES_MAX, WorkQueue, pod_events,
@@ -515,10 +515,10 @@ fn initial_queue(controller: &dyn Controller) -> WorkQueue<ObjectKey> {
     queue
 }
 
-impl Handler<CacheBegan> for ControllerHost {
+impl Handler<CacheCompleted> for ControllerHost {
     type Result = ();
 
-    fn handle(&mut self, CacheBegan { term, cache }: CacheBegan, ctx: &mut Context<Self>) {
+    fn handle(&mut self, CacheCompleted { term, cache }: CacheCompleted, ctx: &mut Context<Self>) {
         self.leadership += 1;
         self.leading = self.loading.take().map(|leading| LeaderState {
             applied: cache.revision(),

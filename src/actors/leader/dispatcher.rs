@@ -12,7 +12,7 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 
 use super::adoption::{Adoption, adoptions, missing_namespace_writes};
-use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::CloseSession;
 use super::session::notifications::{NodeReplied, SessionReady};
 use crate::actors::epoch::initial_state::InitialState;
@@ -32,8 +32,8 @@ use crate::env::network::Network;
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::cache::Change;
 use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::pods::{has_left_nothing_on_node, is_unique, node_name};
-use crate::resource::cache::reads::{ReadTarget, reads};
+use crate::resource::cache::pods::{has_finished_without_containers, is_unique, node_name};
+use crate::resource::cache::reads::{ReadTarget, objects_read_by};
 use crate::resource::request::time;
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Outcome, Revision};
@@ -85,7 +85,8 @@ struct LeaderState {
     leases: Leases,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited_pods: BTreeSet<String>,
-    /// The nodes' replies to polls. They are acknowledged once a quorum has confirmed that this node leads.
+    /// Each session polls its node regularly for the node's description, and these are the replies. The leader
+    /// acknowledges them, which grants leases, once a quorum has confirmed that this node still leads.
     unacknowledged_replies: Vec<NodeReplied>,
     /// Whether such a confirmation is in flight for earlier replies.
     is_confirming: bool,
@@ -120,7 +121,7 @@ pub struct Dispatcher {
     /// The actor that is notified whenever a node answers.
     last_contact: Recipient<NodeContact>,
     metrics: ClusterMetrics,
-    /// The state for a cache that is being filled; never set together with `leading`.
+    /// The state while a new leader fills its cache. When the cache is complete, the state moves to `leading`.
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     pod_counter: PodCounter,
@@ -231,15 +232,15 @@ impl Dispatcher {
         let now = self.clock.wall();
         let mut events = Vec::new();
         for adoption in adoptions {
-            let lost = adoption.lost;
+            let lost_part = adoption.lost_part;
             let (level, reason, message) = if adoption.is_stored(&leading.cache) {
                 let message = format!(
-                    "ran here, but its {lost} was lost with the majority; it was written again"
+                    "ran here, but its {lost_part} was lost with the majority; it was written again"
                 );
                 (Level::Normal, "Adopted", message)
             } else {
                 let message = format!(
-                    "ran here, but its {lost} was lost and another write came first; it is stopped"
+                    "ran here, but its {lost_part} was lost and another write came first; it is stopped"
                 );
                 (Level::Warning, "NotAdopted", message)
             };
@@ -313,7 +314,7 @@ impl LeaderState {
         let mut update = NodeUpdate::default();
         let pods = self.cache.pods_on(node);
         // Skip finished pods that never had a container. There may be thousands, and the node has nothing to clean up.
-        for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing_on_node(pod)) {
+        for (key, pod) in pods.filter(|(_, pod)| !has_finished_without_containers(pod)) {
             update.upsert.push(self.assignment(pod));
             let placed_pod = self.placed_pods.get(key);
             update.reads.extend(
@@ -352,11 +353,11 @@ impl LeaderState {
             None => self.placed_pods.remove(key),
         };
         let node_and_reads = |pod: &PlacedPod| (pod.node.clone(), pod.reads.clone());
-        let read_before = before.as_ref().map(node_and_reads);
-        let read_now = current.as_ref().map(node_and_reads);
-        if read_before != read_now {
-            read_before.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
-            read_now.inspect(|(node, reads)| self.readers.add_pod(node, reads));
+        let old_node_and_reads = before.as_ref().map(node_and_reads);
+        let new_node_and_reads = current.as_ref().map(node_and_reads);
+        if old_node_and_reads != new_node_and_reads {
+            old_node_and_reads.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
+            new_node_and_reads.inspect(|(node, reads)| self.readers.add_pod(node, reads));
         }
         let is_unmoved = |before: &PlacedPod| {
             let current = current
@@ -440,7 +441,7 @@ fn placement(pod: &Pod) -> Option<PlacedPod> {
     Some(PlacedPod {
         node,
         uid: pod.metadata.uid.clone()?,
-        reads: reads(pod),
+        reads: objects_read_by(pod),
     })
 }
 
@@ -458,21 +459,19 @@ impl Handler<CacheGrew> for Dispatcher {
     fn handle(&mut self, message: CacheGrew, _: &mut Self::Context) {
         let now = self.clock.now();
         let initial_state = || InitialState::of(&message.view);
-        let leading = self
+        let state = self
             .loading
             .get_or_insert_with(|| LeaderState::new(initial_state(), now));
-        leading.record_loaded_objects(message.cache, &message.changes);
+        state.record_loaded_objects(message.cache, &message.changes);
     }
 }
 
-impl Handler<CacheBegan> for Dispatcher {
+impl Handler<CacheCompleted> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, CacheBegan { term, .. }: CacheBegan, ctx: &mut Self::Context) {
-        self.leading = self
-            .loading
-            .take()
-            .map(|leading| LeaderState { term, ..leading });
+    fn handle(&mut self, CacheCompleted { term, .. }: CacheCompleted, ctx: &mut Self::Context) {
+        let loaded_state = self.loading.take();
+        self.leading = loaded_state.map(|state| LeaderState { term, ..state });
         let status_query = self
             .peer
             .send(GetStatus)

@@ -23,7 +23,7 @@ use crate::store::{Event, View};
 const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
-/// yet, because related objects may still be missing. Sent at least once before [`CacheBegan`].
+/// yet, because related objects may still be missing. Sent at least once before [`CacheCompleted`].
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheGrew {
@@ -41,7 +41,7 @@ pub struct CacheGrew {
 /// Sent to a reader when the cache is complete. From now on, the reader should act on the objects.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
-pub struct CacheBegan {
+pub struct CacheCompleted {
     /// The term in which this node leads.
     pub term: Term,
     /// Every object of the cached kinds, as in the last [`CacheGrew`].
@@ -90,7 +90,7 @@ impl Drop for RetiredCache {
 /// One of the leader's actors that read the cache.
 pub struct CacheReader {
     grew: Recipient<CacheGrew>,
-    began: Recipient<CacheBegan>,
+    completed: Recipient<CacheCompleted>,
     changed: Recipient<CacheChanged>,
     ended: Recipient<CacheEnded>,
 }
@@ -101,13 +101,13 @@ impl CacheReader {
     where
         A: Actor<Context = Context<A>>
             + Handler<CacheGrew>
-            + Handler<CacheBegan>
+            + Handler<CacheCompleted>
             + Handler<CacheChanged>
             + Handler<CacheEnded>,
     {
         Self {
             grew: address.clone().recipient(),
-            began: address.clone().recipient(),
+            completed: address.clone().recipient(),
             changed: address.clone().recipient(),
             ended: address.clone().recipient(),
         }
@@ -167,7 +167,7 @@ impl Informer {
         if let Some(cache) = filling.complete_cache() {
             for reader in &self.readers {
                 let cache = cache.clone();
-                reader.began.do_send(CacheBegan { term, cache });
+                reader.completed.do_send(CacheCompleted { term, cache });
             }
             tracing::debug!(term, revision = cache.revision(), "the cache is filled");
             self.state = State::Complete(cache);

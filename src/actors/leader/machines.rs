@@ -14,7 +14,7 @@ use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use crate::actors::metrics::MachineMetrics;
 use crate::actors::protocol::messages::Submit;
 use crate::control::machines::{
@@ -505,10 +505,10 @@ impl Handler<CacheGrew> for MachineKeeper {
     }
 }
 
-impl Handler<CacheBegan> for MachineKeeper {
+impl Handler<CacheCompleted> for MachineKeeper {
     type Result = ();
 
-    fn handle(&mut self, _: CacheBegan, _: &mut Self::Context) {
+    fn handle(&mut self, _: CacheCompleted, _: &mut Self::Context) {
         self.leadership += 1;
         self.is_polling = false;
         if let Some(leading) = &mut self.leading {

@@ -20,7 +20,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use crate::actors::api::extension::{connect, set_request_headers};
 use crate::actors::api::webhooks::Webhooks;
 use crate::control::metric_queries;
@@ -283,10 +283,10 @@ impl Handler<CacheGrew> for MetricsReader {
     fn handle(&mut self, _: CacheGrew, _: &mut Context<Self>) {}
 }
 
-impl Handler<CacheBegan> for MetricsReader {
+impl Handler<CacheCompleted> for MetricsReader {
     type Result = ();
 
-    fn handle(&mut self, message: CacheBegan, ctx: &mut Context<Self>) {
+    fn handle(&mut self, message: CacheCompleted, ctx: &mut Context<Self>) {
         self.reset(Some(message.cache));
         self.read_due_metrics(ctx);
     }

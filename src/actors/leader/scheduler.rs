@@ -19,7 +19,7 @@ use rand::{RngCore, SeedableRng};
 use tokio::time::Instant;
 
 use super::effort::SlowStepDetector;
-use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::protocol::messages::Submit;
@@ -422,10 +422,10 @@ impl Handler<CacheGrew> for Scheduler {
     }
 }
 
-impl Handler<CacheBegan> for Scheduler {
+impl Handler<CacheCompleted> for Scheduler {
     type Result = ();
 
-    fn handle(&mut self, _: CacheBegan, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: CacheCompleted, ctx: &mut Context<Self>) {
         self.leadership += 1;
         self.leading = self.loading.take();
         let has_held_pods = |leading: &LeaderState| !leading.held_pods.is_empty();

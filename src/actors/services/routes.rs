@@ -17,13 +17,13 @@ use crate::resource::cache::SERVICE_NAME_LABEL;
 
 /// The maximum number of backends of one Service. Every node keeps a list of endpoints for each port and address of the
 /// Service, in memory and in the kernel. Each entry in each of these lists is one backend. For example, a Service with
-/// ten ports may have about five thousand pods. Pods beyond the limit get no connections, and the node reports a
-/// warning.
+/// ten ports and four addresses (two cluster IPs, an external address and the node's own) has 40 lists, so each list
+/// may hold 5,000 pods. Pods beyond the limit get no connections, and the node reports a warning.
 const BACKENDS_MAX: usize = 200_000;
-/// The number of backends that a Service may have for each endpoint in its slices, even if the other Services have used
-/// up the node's limit (`ALL_BACKENDS_MAX`). That is enough for a Service with five ports, and the memory stays
+/// A Service is guaranteed this many backends for each endpoint in its slices, even if the other Services have used up
+/// the node's limit (`ALL_BACKENDS_MAX`). That is enough for five ports with three addresses each, and the memory stays
 /// proportional to the stored objects.
-const BACKENDS_PER_ENDPOINT_MIN: usize = 16;
+const GUARANTEED_BACKENDS_PER_ENDPOINT: usize = 16;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
 
@@ -132,7 +132,7 @@ pub(super) struct Routes {
     /// The addresses that the cluster allocated to the Service. External addresses are not allocated, only requested.
     pub(super) cluster_ips: BTreeSet<IpAddr>,
     /// The Service's DNS record.
-    pub(super) name: Option<DnsService>,
+    pub(super) dns_record: Option<DnsService>,
     /// The number of endpoints that get no connections because the Service has too many backends.
     pub(super) dropped_endpoints: usize,
 }
@@ -144,7 +144,8 @@ impl Routes {
         lists.map(|backends| backends.endpoints.len()).sum()
     }
 
-    /// Whether the binding's address is not a cluster IP of this Service. Another Service may then take precedence.
+    /// Whether the binding is for an external address or a node port, and not for a cluster IP of this Service. If two
+    /// Services want the same binding, the Service whose cluster IP is the binding's address gets the binding.
     pub(super) fn is_external(&self, binding: Binding) -> bool {
         binding
             .address
@@ -164,7 +165,7 @@ pub(super) fn routes(
     if spec.type_.as_deref() == Some("ExternalName") {
         let target = spec.external_name.clone();
         return Routes {
-            name: target.map(DnsService::ExternalName),
+            dns_record: target.map(DnsService::ExternalName),
             ..Routes::default()
         };
     }
@@ -172,7 +173,7 @@ pub(super) fn routes(
     slices.retain(|slice| slice.family().is_some());
     if spec.cluster_ip.as_deref() == Some(HEADLESS) {
         return Routes {
-            name: Some(DnsService::Headless(headless_endpoints(&slices))),
+            dns_record: Some(DnsService::Headless(headless_endpoints(&slices))),
             ..Routes::default()
         };
     }
@@ -184,16 +185,17 @@ pub(super) fn routes(
     let addresses_per_port_max = cluster_ips_max + external_addresses(service).count() + node_ports;
     let list_count = addresses_per_port_max * spec.ports.iter().flatten().count().max(1);
     let endpoint_count: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
-    let backends_max = free_backends.max(endpoint_count * BACKENDS_PER_ENDPOINT_MIN);
+    let backends_max = free_backends.max(endpoint_count * GUARANTEED_BACKENDS_PER_ENDPOINT);
     let list_length_max = (backends_max.min(BACKENDS_MAX) / list_count).max(1);
     for family in families(spec) {
         let mut slices = slices.clone();
         slices.retain(|slice| slice.family() == Some(family));
-        let (groups, excess) = endpoint_groups(&slices, list_length_max, location);
+        let (endpoints_by_slice, excess) =
+            usable_endpoints_by_slice(&slices, list_length_max, location);
         dropped_endpoints += excess;
         let ports = spec.ports.iter().flatten();
         let family_bindings: BTreeMap<_, _> = ports
-            .flat_map(|port| bindings_of(service, port, &groups, location))
+            .flat_map(|port| bindings_of(service, port, &endpoints_by_slice, location))
             .filter(|(binding, _)| binding.address.is_none_or(|address| family.has(address)))
             .collect();
         for (binding, mut backends) in family_bindings {
@@ -208,14 +210,14 @@ pub(super) fn routes(
         let name = port.name.as_deref();
         dns_port(name, port.protocol.as_deref(), port.port)
     });
-    let name = (!cluster_ips.is_empty()).then(|| DnsService::ClusterIp {
+    let dns_record = (!cluster_ips.is_empty()).then(|| DnsService::ClusterIp {
         addresses: cluster_ips.clone(),
         ports: ports.collect(),
     });
     Routes {
         bindings,
         cluster_ips: cluster_ips.into_iter().collect(),
-        name,
+        dns_record,
         dropped_endpoints,
     }
 }
@@ -271,12 +273,12 @@ pub(super) fn external_addresses(service: &Service) -> impl Iterator<Item = IpAd
 fn bindings_of(
     service: &Service,
     port: &ServicePort,
-    groups: &[SliceEndpoints<'_>],
+    endpoints_by_slice: &[SliceEndpoints<'_>],
     location: &NodeLocation,
 ) -> Vec<(Binding, Backends)> {
     let spec = &service.spec;
     let protocol = protocol(port.protocol.as_deref());
-    let candidates = candidates(port, groups);
+    let candidates = candidates(port, endpoints_by_slice);
     let backends = |policy: Option<&String>| Backends {
         endpoints: choose_endpoints(&candidates, spec, policy, location),
         sticky: spec.session_affinity.as_deref() == Some("ClientIP"),
@@ -330,7 +332,7 @@ struct SliceEndpoints<'a> {
 
 /// The endpoints of a Service that may get connections: at most `max_endpoints` on this machine, and at most
 /// `max_endpoints` on all other machines together. Also returns the number of endpoints that are left out.
-fn endpoint_groups<'a>(
+fn usable_endpoints_by_slice<'a>(
     slices: &[&'a Slice],
     max_endpoints: usize,
     location: &NodeLocation,
@@ -345,7 +347,7 @@ fn endpoint_groups<'a>(
         dropped_endpoints += usize::from(!fits);
         fits
     };
-    let group = |slice: &&'a Slice| {
+    let endpoints_of = |slice: &&'a Slice| {
         let endpoints = slice.endpoints.iter().flatten();
         let usable =
             endpoints.filter(|endpoint| is_ready(endpoint) || is_terminating_and_serving(endpoint));
@@ -358,11 +360,13 @@ fn endpoint_groups<'a>(
             endpoints: with_addresses.collect(),
         }
     };
-    // Each port of the Service searches all groups. Drop the empty groups, so that `max_endpoints` limits that work
-    // too.
-    let groups = slices.iter().map(group);
-    let groups = groups.filter(|group| !group.endpoints.is_empty()).collect();
-    (groups, dropped_endpoints)
+    // `candidates` goes through the whole result for each port of the Service. Leave out the slices without usable
+    // endpoints, so that `max_endpoints` also limits the number of slices in the result.
+    let endpoints_by_slice = slices.iter().map(endpoints_of);
+    let endpoints_by_slice = endpoints_by_slice
+        .filter(|of_slice| !of_slice.endpoints.is_empty())
+        .collect();
+    (endpoints_by_slice, dropped_endpoints)
 }
 
 /// An endpoint that may get connections.
@@ -372,11 +376,14 @@ struct Candidate<'a> {
 }
 
 /// The endpoints for one port of a Service. They come from the slices that have a port of the same name and protocol.
-fn candidates<'a>(port: &ServicePort, groups: &[SliceEndpoints<'a>]) -> Vec<Candidate<'a>> {
+fn candidates<'a>(
+    port: &ServicePort,
+    endpoints_by_slice: &[SliceEndpoints<'a>],
+) -> Vec<Candidate<'a>> {
     let name = port.name.as_deref().unwrap_or_default();
     let mut found = Vec::new();
-    for group in groups {
-        let ports = group.slice.ports.iter().flatten();
+    for of_slice in endpoints_by_slice {
+        let ports = of_slice.slice.ports.iter().flatten();
         let matching = ports.filter(|slice_port| {
             slice_port.name.as_deref().unwrap_or_default() == name
                 && protocol(slice_port.protocol.as_deref()) == protocol(port.protocol.as_deref())
@@ -385,7 +392,7 @@ fn candidates<'a>(port: &ServicePort, groups: &[SliceEndpoints<'a>]) -> Vec<Cand
             .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
             .collect();
         for port in numbers {
-            found.extend(group.endpoints.iter().map(|&(ip, endpoint)| Candidate {
+            found.extend(of_slice.endpoints.iter().map(|&(ip, endpoint)| Candidate {
                 address: (ip, port),
                 endpoint,
             }));
@@ -505,8 +512,8 @@ mod tests {
     fn slices_beyond_the_limit_are_not_searched_for_ports() {
         let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.1.2"]}]});
         let slice: Slice = serde_json::from_value(slice).unwrap();
-        let (groups, dropped_endpoints) =
-            endpoint_groups(&[&slice; 10], 3, &NodeLocation::default());
-        assert_eq!((groups.len(), dropped_endpoints), (3, 7));
+        let (endpoints_by_slice, dropped_endpoints) =
+            usable_endpoints_by_slice(&[&slice; 10], 3, &NodeLocation::default());
+        assert_eq!((endpoints_by_slice.len(), dropped_endpoints), (3, 7));
     }
 }

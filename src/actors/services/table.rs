@@ -41,9 +41,9 @@ impl ServiceTable {
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
         let previous = self.routes.remove(key).unwrap_or_default();
         self.backend_count = self.backend_count - previous.backend_count() + routes.backend_count();
-        if previous.name != routes.name {
+        if previous.dns_record != routes.dns_record {
             let name = ServiceName::new(&key.namespace, &key.name);
-            changes.names.insert(name, routes.name.clone());
+            changes.names.insert(name, routes.dns_record.clone());
         }
         let affected = previous.bindings.keys().chain(routes.bindings.keys());
         let affected: BTreeSet<Binding> = affected.copied().collect();

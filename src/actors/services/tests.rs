@@ -269,7 +269,7 @@ fn dns_externalname_and_the_names_of_other_services() {
         ports: vec![port(80)],
     };
     assert_eq!(
-        routes_of(service(json!({})), "starting").name,
+        routes_of(service(json!({})), "starting").dns_record,
         Some(cluster_ip)
     );
     let headless = || service(json!({"clusterIP": "None", "clusterIPs": ["None"]}));
@@ -279,16 +279,19 @@ fn dns_externalname_and_the_names_of_other_services() {
         hostname: None,
         ports: vec![[port(8080)].into()],
     };
-    assert_eq!(actual.name, Some(DnsService::Headless(vec![endpoint])));
+    assert_eq!(
+        actual.dns_record,
+        Some(DnsService::Headless(vec![endpoint]))
+    );
     assert!(actual.bindings.is_empty());
     assert_eq!(
-        routes_of(headless(), "starting").name,
+        routes_of(headless(), "starting").dns_record,
         Some(DnsService::Headless(vec![]))
     );
     let external = json!({"type": "ExternalName", "externalName": "db.example", "clusterIP": null, "clusterIPs": null});
     let actual = routes_of(service(external), "ready");
     assert_eq!(
-        actual.name,
+        actual.dns_record,
         Some(DnsService::ExternalName("db.example".to_owned()))
     );
     assert!(actual.bindings.is_empty());

@@ -1,4 +1,5 @@
-//! Reads the arguments of the scripts' commands.
+//! Reads the arguments of a command in one of the agent's test scripts. The scripts are in `src/agent/testscripts/`,
+//! and `src/agent/tests.rs` runs them.
 
 use std::error::Error;
 

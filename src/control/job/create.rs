@@ -14,7 +14,7 @@ use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
 use crate::resource::Deletion;
-use crate::resource::cache::pods::{has_left_nothing_on_node, is_terminated, phase};
+use crate::resource::cache::pods::{has_finished_without_containers, is_terminated, phase};
 use crate::resource::schema::json::{ensure_object, items_mut};
 
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
@@ -215,8 +215,8 @@ impl JobSync<'_> {
         let since_success = ended
             .iter()
             .take_while(|(_, pod)| phase(pod) != "Succeeded");
-        let mut failed =
-            since_success.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing_on_node(pod));
+        let mut failed = since_success
+            .filter(|(_, pod)| !was_disrupted(pod) || has_finished_without_containers(pod));
         let Some((_, last)) = failed.next() else {
             return Duration::ZERO;
         };

@@ -8,7 +8,7 @@ use k8s_openapi::api::batch::v1::{
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 
 use crate::resource::ObjectKey;
-use crate::resource::cache::pods::{condition, has_left_nothing_on_node, phase};
+use crate::resource::cache::pods::{condition, has_finished_without_containers, phase};
 
 /// What a pod's end means.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(super) fn was_disrupted(pod: &Pod) -> bool {
     };
     was_deleted_before_its_end(pod)
         || is_disruption_target
-        || has_left_nothing_on_node(pod)
+        || has_finished_without_containers(pod)
         || terminated_containers(pod).any(is_lost)
 }
 

@@ -12,7 +12,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::{
-    Client, Forwarder, normalize_host, remove_header_spellings, rewrite_headers_for_backend,
+    Client, Forwarder, normalize_host, remove_headers_in_any_spelling, rewrite_headers_for_backend,
     text_response,
 };
 use crate::State;
@@ -54,11 +54,11 @@ pub(crate) struct AuthHeaders {
 }
 
 impl AuthHeaders {
-    /// Adds the authentication server's headers to the request for the backend. Headers of the same names that the client
-    /// sent are removed.
+    /// Adds the authentication server's headers to the request for the backend. Headers of the same names that the
+    /// client sent are removed, also if the client spelled a name with `_` instead of `-`.
     pub(crate) fn apply_to_request(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.for_backend {
-            remove_header_spellings(headers, &[name.as_str()]);
+            remove_headers_in_any_spelling(headers, &[name.as_str()]);
             if let Some(value) = value {
                 headers.insert(name, value.clone());
             }
@@ -210,8 +210,9 @@ impl Forwarder {
             let reason = format!("the authentication server does not answer: {reason}");
             Box::new(text_response(StatusCode::SERVICE_UNAVAILABLE, reason))
         };
-        let is_client_chosen = auth.server.is_none();
-        let ingress_match = state.find_auth_server(&auth_host, &path, is_client_chosen);
+        // `auth.server` is `None` if the host in the configured URL contains a variable, such as `$host`.
+        let is_host_from_request = auth.server.is_none();
+        let ingress_match = state.find_auth_server(&auth_host, &path, is_host_from_request);
         let ingress_match = ingress_match.filter(|_| !auth.is_service);
         if let Some(rewritten_path) = ingress_match.as_ref().and_then(|found| found.path.as_ref()) {
             path.clone_from(rewritten_path);
@@ -252,16 +253,16 @@ impl Forwarder {
 
 impl State {
     /// Finds an Ingress rule that leads to the authentication server. Rules without a host are considered only if
-    /// `host` was taken from the client's request (`is_client_chosen`).
+    /// `host` was taken from the client's request (`is_host_from_request`).
     fn find_auth_server(
         &self,
         host: &str,
         path: &str,
-        is_client_chosen: bool,
+        is_host_from_request: bool,
     ) -> Option<RouteMatch<'_>> {
         let path = normalize(path.split('?').next()?)?;
         let host = normalize_host(host);
-        if is_client_chosen {
+        if is_host_from_request {
             self.table.find(&host, &path)
         } else {
             self.table.find_with_host_rule(&host, &path)
@@ -289,7 +290,7 @@ fn auth_request<B>(
         (ORIGINAL_METHOD, request.method().as_str()),
         (AUTH_REDIRECT, original.path),
     ] {
-        remove_header_spellings(&mut parts.headers, &[name.as_str()]);
+        remove_headers_in_any_spelling(&mut parts.headers, &[name.as_str()]);
         if let Ok(value) = HeaderValue::try_from(value) {
             parts.headers.insert(name, value);
         }

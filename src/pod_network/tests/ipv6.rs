@@ -15,6 +15,7 @@ use crate::{
 
 const IPV6_ONLY: &str = "fd42:0:0:1::/64";
 const DUAL_STACK: &str = "10.42.1.0/24,fd42:0:0:1::/64";
+const NODE_NAME: &str = "a";
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -49,6 +50,13 @@ fn binding_at(address: Option<&str>, protocol: Protocol, port: u16) -> Binding {
     }
 }
 
+/// Opens the Services on a node whose pod range is `fd42:0:0:1::/64`. This adds the route to the ClusterIPs.
+fn open_services(node: &Machine) -> Services {
+    let service_range = "fd43::/112".parse().unwrap();
+    let gateway = ip("fd42:0:0:1::1");
+    node.run(|| Services::open(service_range, gateway)).unwrap()
+}
+
 fn is_refused(client: &Machine, server: &str) -> bool {
     client
         .ask(server)
@@ -60,13 +68,13 @@ fn after_a_restart_a_pod_reaches_its_host_other_pods_and_the_outside() {
     for ranges in [IPV6_ONLY, DUAL_STACK, "fd42:0:0:1::/64,10.42.1.0/24"] {
         let (node, outside) = dual_stack_machines();
         node.sh("ip6tables -P FORWARD DROP");
-        let network = node.open_network(ranges, "a");
+        let network = node.open_network(ranges, NODE_NAME);
         let (one, _two) = (attach_pod(&network, "one"), attach_pod(&network, "two"));
         node.serve("[::]:80", "node");
         outside.serve("[::]:80", "outside");
         let pods = network.pods();
         drop(network);
-        let network = node.open_network(ranges, "a");
+        let network = node.open_network(ranges, NODE_NAME);
         assert_eq!(network.pods(), pods);
         for (server, answer) in [
             ("[fd42:0:0:1::1]:80", "node saw fd42:0:0:1::2"),
@@ -76,11 +84,8 @@ fn after_a_restart_a_pod_reaches_its_host_other_pods_and_the_outside() {
             assert_eq!(one.ask(server).unwrap(), answer, "{ranges}");
         }
         assert_eq!(one.ask("10.42.1.3:80").is_ok(), ranges != IPV6_ONLY);
-        let services = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
-        node.run(services)
-            .unwrap()
-            .replace(&BTreeMap::new())
-            .unwrap();
+        // Add the route and the rules for Services too, to check that `remove` also deletes them.
+        open_services(&node).replace(&BTreeMap::new()).unwrap();
         network.remove().unwrap();
         let leftovers = node.sh("ip -o link; ip -o addr; ip -6 route; nft list ruleset");
         assert!(
@@ -93,7 +98,7 @@ fn after_a_restart_a_pod_reaches_its_host_other_pods_and_the_outside() {
 #[test]
 fn a_pod_cannot_forge_its_address_or_reach_the_metadata_service() {
     let (node, outside) = dual_stack_machines();
-    let network = node.open_network(DUAL_STACK, "a");
+    let network = node.open_network(DUAL_STACK, NODE_NAME);
     let (spoofer, other) = (
         attach_pod(&network, "spoofer"),
         attach_pod(&network, "other"),
@@ -131,7 +136,7 @@ fn a_pod_cannot_forge_its_address_or_reach_the_metadata_service() {
 fn a_pod_without_an_ipv6_address_cannot_give_itself_one() {
     let (node, outside) = dual_stack_machines();
     node.sh("echo 1 >/proc/sys/net/ipv6/conf/all/forwarding");
-    let network = node.open_network("10.42.1.0/24", "a");
+    let network = node.open_network("10.42.1.0/24", NODE_NAME);
     let pod = attach_pod(&network, "pod");
     pod.sh("ip addr add fd99::1 dev eth0 nodad; ip route add default via fe80::1 dev eth0");
     pod.sh("ip neigh add fe80::1 lladdr 0a:58:00:00:00:01 dev eth0");
@@ -173,7 +178,7 @@ fn router_advertisements_still_work_after_forwarding_is_enabled() {
     let has_route = || node.sh("ip -6 route show default").contains("proto ra");
     advertise();
     assert!(has_route());
-    let _network = node.open_network(IPV6_ONLY, "a");
+    let _network = node.open_network(IPV6_ONLY, NODE_NAME);
     assert!(has_route(), "the advertised route stays");
     node.sh("ip -6 route del default");
     advertise();
@@ -206,7 +211,7 @@ fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
 #[test]
 fn host_ports_lead_to_a_pod_in_each_family() {
     let (node, outside) = dual_stack_machines();
-    let network = node.open_network(DUAL_STACK, "a");
+    let network = node.open_network(DUAL_STACK, NODE_NAME);
     let web = attach_pod(&network, "web");
     let port = |address, port| HostPort {
         host: binding_at(address, Protocol::Tcp, port),
@@ -219,7 +224,7 @@ fn host_ports_lead_to_a_pod_in_each_family() {
     ];
     network.publish("web", &ports).unwrap();
     drop(network);
-    let network = node.open_network(DUAL_STACK, "a");
+    let network = node.open_network(DUAL_STACK, NODE_NAME);
     for server in ["[2001:db8::1]:8080", "[2001:db8::1]:8081"] {
         assert_eq!(outside.ask(server).unwrap(), "web saw 2001:db8::2");
         assert_eq!(web.ask(server).unwrap(), "web saw fd42:0:0:1::1");
@@ -244,14 +249,15 @@ fn services_follow_their_endpoints() {
     // The kernel refuses UDP packets with an ICMP message. Turn off the ICMP rate limit, which has been seen to drop
     // even the first message.
     node.sh("echo >/proc/sys/net/ipv6/icmp/ratemask");
-    let network = node.open_network(DUAL_STACK, "a");
+    let network = node.open_network(DUAL_STACK, NODE_NAME);
     let pods = ["2", "3", "4"].map(|name| attach_pod(&network, name));
-    let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
-    let mut services = node.run(open).unwrap();
-    let mut set_endpoints = |last_octets: &[u8], sticky| {
-        let addresses = last_octets
+    let mut services = open_services(&node);
+    // Makes the given pods the endpoints. A pod is given by its name, which is also the last number of its addresses.
+    // `sticky` stands for `sessionAffinity: ClientIP`.
+    let mut set_endpoints = |pod_numbers: &[u8], sticky| {
+        let addresses = pod_numbers
             .iter()
-            .flat_map(|last| network.addresses([10, 42, 1, *last].into()));
+            .flat_map(|number| network.addresses([10, 42, 1, *number].into()));
         let backends = Backends {
             endpoints: addresses.map(|address| (address, 80)).collect(),
             sticky,
@@ -271,11 +277,12 @@ fn services_follow_their_endpoints() {
         let received = (0..40).map(|_| client.ask(web).unwrap());
         received.collect::<BTreeSet<_>>().len()
     };
-    set_endpoints(&[2, 3, 4], false);
+    let (sticky, not_sticky) = (true, false);
+    set_endpoints(&[2, 3, 4], not_sticky);
     assert_eq!(distinct_answers(), 3);
-    set_endpoints(&[2, 3, 4], true);
+    set_endpoints(&[2, 3, 4], sticky);
     assert_eq!(distinct_answers(), 1);
-    set_endpoints(&[3], false);
+    set_endpoints(&[3], not_sticky);
     assert_eq!(node.ask(web).unwrap(), "3 saw fd42:0:0:1::1");
     assert_eq!(
         outside.ask("[2001:db8::1]:30080").unwrap(),
@@ -284,9 +291,9 @@ fn services_follow_their_endpoints() {
     assert!(is_refused(&node, "[::1]:30080"));
     let flow = client.udp_from("[::]:0", web);
     assert_eq!(ask_udp(&flow).unwrap(), "3 saw fd42:0:0:1::2");
-    set_endpoints(&[4], false);
+    set_endpoints(&[4], not_sticky);
     assert_eq!(ask_udp(&flow).unwrap(), "4 saw fd42:0:0:1::2");
-    set_endpoints(&[], false);
+    set_endpoints(&[], not_sticky);
     assert!(is_refused(client, web) && is_refused(&node, web));
     assert_eq!(
         ask_udp(&flow).unwrap_err().kind(),
@@ -297,7 +304,7 @@ fn services_follow_their_endpoints() {
 #[test]
 fn a_policy_is_enforced_in_both_families() {
     let (node, _outside) = dual_stack_machines();
-    let network = node.open_network(DUAL_STACK, "a");
+    let network = node.open_network(DUAL_STACK, NODE_NAME);
     let [_server, allowed_client, blocked_client] =
         ["2", "3", "4"].map(|name| attach_pod(&network, name));
     let addresses = |last| network.addresses([10, 42, 1, last].into());
@@ -395,13 +402,12 @@ fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
         let counts = two.sh("nstat -as IpFragCreates Ip6FragCreates Ip6FragFails");
         assert!(!counts.contains("Frag"), "{counts}");
 
-        let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
         let backends = Backends {
             endpoints: [(ip("fd42:0:0:2::2"), 80)].into(),
             sticky: false,
         };
         let node_port = BTreeMap::from([(binding_at(None, Protocol::Tcp, 30080), backends)]);
-        one.run(open).unwrap().replace(&node_port).unwrap();
+        open_services(&one).replace(&node_port).unwrap();
         assert_eq!(
             two.ask("[2001:db8::1]:30080").unwrap(),
             "pod saw fd42:0:0:1::1"
@@ -412,7 +418,8 @@ fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
         one.sh("ip addr del fd42:0:0:1::1/128 dev lo");
         assert!(network.repair().unwrap());
         overlay.repair().unwrap();
-        one.run(open).unwrap();
+        // Opening the Services again restores their route, which has the deleted address as its source.
+        open_services(&one);
         assert_eq!(routes(), before);
     }
 }

@@ -103,7 +103,7 @@ pub fn are_readiness_gates_met(pod: &Pod) -> bool {
 /// Whether the pod has finished and left nothing on its node, not even a log, because none of its containers was ever
 /// created. Such a pod can be removed without a confirmation from its node. Returns false for a pod that is unique or
 /// already being deleted.
-pub fn has_left_nothing_on_node(pod: &Pod) -> bool {
+pub fn has_finished_without_containers(pod: &Pod) -> bool {
     let status = status(pod);
     let containers = status.into_iter().flat_map(|status| {
         let init = status.init_container_statuses.iter().flatten();
@@ -433,21 +433,21 @@ mod tests {
             status
         };
         let never_started = failed_pod(status(json!({"state": {"waiting": {}}})));
-        assert!(has_left_nothing_on_node(&never_started));
+        assert!(has_finished_without_containers(&never_started));
         let started = failed_pod(status(json!({"containerID": "docker://1"})));
         assert!(
-            !has_left_nothing_on_node(&started),
+            !has_finished_without_containers(&started),
             "a pod that ran should have left a log"
         );
         let mut terminating = never_started.clone();
         terminating.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
         assert!(
-            !has_left_nothing_on_node(&terminating),
+            !has_finished_without_containers(&terminating),
             "a terminating pod should wait for confirmation from its node"
         );
         let pending = pod(json!({"containers": []}), json!({"phase": "Pending"}));
-        assert!(!has_left_nothing_on_node(&pending));
+        assert!(!has_finished_without_containers(&pending));
     }
 
     #[test]

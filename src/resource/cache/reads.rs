@@ -1,8 +1,8 @@
 //! Finds the ConfigMaps, Secrets and claims that a pod uses. The leader sends these objects to the pod's node. An object
 //! is sent only once, even if several pods on the node use it.
 //!
-//! [`reads`] returns only the keys of the objects, because an object may not exist yet. A pod waits until the objects
-//! that it needs exist.
+//! [`objects_read_by`] returns only the keys of the objects, because an object may not exist yet. A pod waits until the
+//! objects that it needs exist.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,9 @@ pub enum ReadTarget {
     Secret(ObjectKey),
     /// A PersistentVolumeClaim. The leader sends the PersistentVolume that is bound to the claim.
     Claim(ObjectKey),
-    /// Data that the pod's node produces itself: the pod's tokens and certificates, and what the pod needs from
-    /// ClusterTrustBundles and its RuntimeClass (see `node_reads`). The key is the key of the pod.
+    /// All data that the pod's node produces itself, not only the pod's tokens. The other data are the pod's
+    /// certificates, and what the pod needs from ClusterTrustBundles and its RuntimeClass (see `node_reads`). The key
+    /// is the key of the pod.
     Tokens(ObjectKey),
 }
 
@@ -43,11 +44,11 @@ struct UsedNames {
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
     /// Whether the pod needs the data that [`ReadTarget::Tokens`] stands for.
-    needs_tokens: bool,
+    needs_data_from_node: bool,
 }
 
 /// The objects named in a pod's environment and volumes, and its pull secrets.
-pub fn reads(pod: &Pod) -> BTreeSet<ReadTarget> {
+pub fn objects_read_by(pod: &Pod) -> BTreeSet<ReadTarget> {
     let mut names = UsedNames::default();
     if let Some(spec) = &pod.spec {
         let init_containers = spec.init_containers.iter().flatten();
@@ -58,7 +59,7 @@ pub fn reads(pod: &Pod) -> BTreeSet<ReadTarget> {
             names.add_container(&container);
         }
         names.add_volumes(spec);
-        names.needs_tokens |= PodClusterRefs::of(pod).is_some();
+        names.needs_data_from_node |= PodClusterRefs::of(pod).is_some();
         let pull_secrets = spec.image_pull_secrets.iter().flatten();
         names
             .secrets
@@ -72,7 +73,9 @@ pub fn reads(pod: &Pod) -> BTreeSet<ReadTarget> {
     let secrets = secrets.map(|name| ReadTarget::Secret(key(name)));
     let claims = claims_of(pod).map(|used| ReadTarget::Claim(key(used.claim)));
     let name = pod.metadata.name.clone().unwrap_or_default();
-    let tokens = names.needs_tokens.then(|| ReadTarget::Tokens(key(name)));
+    let tokens = names
+        .needs_data_from_node
+        .then(|| ReadTarget::Tokens(key(name)));
     maps.chain(secrets).chain(claims).chain(tokens).collect()
 }
 
@@ -116,7 +119,7 @@ impl UsedNames {
                     .extend(source.config_map.as_ref().map(|r| r.name.clone()));
                 self.secrets
                     .extend(source.secret.as_ref().map(|r| r.name.clone()));
-                self.needs_tokens |= source.service_account_token.is_some();
+                self.needs_data_from_node |= source.service_account_token.is_some();
             }
         }
     }
@@ -155,6 +158,6 @@ mod tests {
         let expected = maps.chain(secrets.iter().map(|name| ReadTarget::Secret(key(name))));
         let claims = ["c", "p-z"];
         let expected = expected.chain(claims.iter().map(|name| ReadTarget::Claim(key(name))));
-        assert_eq!(reads(&pod), expected.collect());
+        assert_eq!(objects_read_by(&pod), expected.collect());
     }
 }

@@ -73,7 +73,7 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
     });
     let has_volume = existing_name.is_some();
     let name = existing_name.unwrap_or_else(|| names::generate(VOLUME_PREFIX, inputs.entropy));
-    let mut is_mounted = false;
+    let mut has_added_mount = false;
     for list in ["initContainers", "containers"] {
         for container in items_mut(spec, list) {
             let mounts = &mut container["volumeMounts"];
@@ -89,10 +89,10 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
                 Some(mounts) => mounts.push(mount),
                 None => *mounts = json!([mount]),
             }
-            is_mounted = true;
+            has_added_mount = true;
         }
     }
-    if !is_mounted || has_volume {
+    if !has_added_mount || has_volume {
         return;
     }
     let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});

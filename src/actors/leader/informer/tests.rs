@@ -13,7 +13,7 @@ use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 #[derive(Debug)]
 enum ReaderMessage {
     Grew(usize),
-    Began(Cache),
+    Completed(Cache),
     Changed(Cache, usize),
     Ended,
 }
@@ -42,10 +42,10 @@ impl Handler<CacheGrew> for Reader {
     }
 }
 
-impl Handler<CacheBegan> for Reader {
+impl Handler<CacheCompleted> for Reader {
     type Result = ();
-    fn handle(&mut self, CacheBegan { cache, .. }: CacheBegan, _: &mut Self::Context) {
-        self.0.send(ReaderMessage::Began(cache)).unwrap();
+    fn handle(&mut self, CacheCompleted { cache, .. }: CacheCompleted, _: &mut Self::Context) {
+        self.0.send(ReaderMessage::Completed(cache)).unwrap();
     }
 }
 
@@ -124,7 +124,7 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
             matches!(received.recv().await, Some(ReaderMessage::Grew(2))),
             "the first message should be `CacheGrew` with both objects"
         );
-        let Some(ReaderMessage::Began(cache)) = received.recv().await else {
+        let Some(ReaderMessage::Completed(cache)) = received.recv().await else {
             panic!("a small cache should be complete after one batch");
         };
         first_caches.push(cache);
@@ -193,7 +193,7 @@ async fn a_large_state_is_read_in_batches_while_it_changes() {
     let cache = loop {
         match received.recv().await.unwrap() {
             ReaderMessage::Grew(changes) => batch_sizes.push(changes),
-            ReaderMessage::Began(cache) => break cache,
+            ReaderMessage::Completed(cache) => break cache,
             received => panic!("{received:?}"),
         }
     };

@@ -228,7 +228,7 @@ impl RestorePlanner {
             record.may_be_lost,
             "beginning an epoch from the archive"
         );
-        let operations = restore_record::operations(&record, &mut self.entropy);
+        let operations = restore_record::writes_to_store(&record, &mut self.entropy);
         let own_seed = (self.config.id, self.config.contact.clone());
         let empty_state = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
         let (index, term, store) = snapshot.map_or(empty_state, |snapshot| {
