@@ -86,7 +86,11 @@ pub const MUTANTS: &[Mutant] = &[
         "half_is_a_majority",
         "two of four voters count as a majority",
         500,
-        &[(QUORUM, "    voter_count / 2 + 1", "    voter_count.div_ceil(2)")],
+        &[(
+            QUORUM,
+            "    voter_count / 2 + 1",
+            "    voter_count.div_ceil(2)",
+        )],
     ),
     mutant(
         "joint_half_votes",

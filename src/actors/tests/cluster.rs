@@ -321,7 +321,11 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     let second = Host::start(&net, second, 5).await;
     let expected = second.node.id.to_string();
     wait_for_process(&client, "n4", &expected).await;
-    assert_eq!(*first.node.exit_reason.borrow(), None, "should still be running");
+    assert_eq!(
+        *first.node.exit_reason.borrow(),
+        None,
+        "should still be running"
+    );
     net.cut_off.borrow_mut().remove(&address);
     eventually("the first process ends", || {
         first.node.exit_reason.borrow().is_some()

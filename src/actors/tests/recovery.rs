@@ -319,7 +319,11 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
             "{promised:?}"
         );
         sleep(Duration::from_secs(60)).await;
-        assert_eq!(*n1.node.exit_reason.borrow(), None, "n1 should still be running");
+        assert_eq!(
+            *n1.node.exit_reason.borrow(),
+            None,
+            "n1 should still be running"
+        );
         let mut new_session = None;
         if opens_new_session {
             new_session = Some(open_session(&net, &n1).await);
