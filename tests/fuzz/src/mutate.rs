@@ -131,7 +131,7 @@ impl RandomEditor<'_> {
                 }
             }
             Value::String(_) if shape.is_none() && !self.one_in(4) => {
-                *value = json!(self.random_text())
+                *value = json!(self.random_text());
             }
             Value::Number(_) if shape.is_none() && !self.one_in(4) => {
                 *value = json!(self.choose(&NUMBERS));
