@@ -14,6 +14,10 @@ use crate::resource::fnv;
 
 /// The length of the hash that [`hash_and_document`] puts before the document.
 pub const HASH_BYTES: usize = 16;
+/// If the schemas of all custom resources have more bytes than this, the document leaves out their descriptions, which
+/// are most of those bytes. Otherwise the thousand definitions of a cloud operator would fill [`DOCUMENT_BYTES_MAX`],
+/// and whole kinds would be left out. `kubectl explain` reads the v3 documents, which keep the descriptions.
+const DESCRIBED_BYTES_MAX: usize = 24 << 20;
 
 /// Returns a hash followed by the body of `GET /openapi/v2`. The hash lets clients cache the document until it
 /// changes.
@@ -23,7 +27,17 @@ pub fn hash_and_document(
     is_protobuf: bool,
 ) -> Vec<u8> {
     let kinds: Vec<&Served<'_>> = served.iter().collect();
-    let custom_documents = custom_resources.iter().map(custom::resource_document);
+    let custom_bytes: usize = custom_resources.iter().map(schema_bytes).sum();
+    let custom_documents = custom_resources.iter().map(|resource| {
+        let mut document = custom::resource_document(resource);
+        if custom_bytes > DESCRIBED_BYTES_MAX {
+            let schemas = document["components"]["schemas"].as_object_mut();
+            for schema in schemas.into_iter().flat_map(Map::values_mut) {
+                remove_descriptions(schema);
+            }
+        }
+        document
+    });
     let documents = std::iter::once(document_of(&kinds)).chain(custom_documents);
     let translated = parts::from_documents(documents).map(to_v2_part);
     let mut body = if is_protobuf {
@@ -34,6 +48,29 @@ pub fn hash_and_document(
     let hash = format!("{:016X}", fnv::hash(fnv::INITIAL_STATE, &body));
     body.splice(..0, hash.into_bytes());
     body
+}
+
+/// The estimated size of the schema of one version of a custom resource, in bytes of JSON.
+fn schema_bytes(resource: &Resource) -> usize {
+    let definition = resource.definition();
+    definition.source().len() / definition.versions.len().max(1)
+}
+
+/// Removes the description of a schema, and those of its fields and items. A field named `description` is kept.
+fn remove_descriptions(schema: &mut Value) {
+    let Value::Object(keywords) = schema else {
+        return;
+    };
+    keywords.remove("description");
+    for (keyword, value) in keywords {
+        match (keyword.as_str(), value) {
+            ("items" | "additionalProperties", inner) => remove_descriptions(inner),
+            ("properties", Value::Object(properties)) => {
+                properties.values_mut().for_each(remove_descriptions);
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Translates the paths and schemas of one v3 document to v2.

@@ -106,3 +106,14 @@ fn the_protobuf_encoding_matches_googles_encoder() {
     }
     assert_eq!(hex, include_str!("document.hex").trim_end());
 }
+
+#[test]
+fn removing_descriptions_keeps_a_field_with_that_name() {
+    let text = json!({"type": "string", "description": "a"});
+    let list = json!({"items": text, "description": "b"});
+    let mut schema = json!({"properties": {"description": text, "list": list}, "description": "c"});
+    remove_descriptions(&mut schema);
+    let text = json!({"type": "string"});
+    let properties = json!({"description": text, "list": {"items": text}});
+    assert_eq!(schema, json!({ "properties": properties }));
+}
