@@ -38,7 +38,7 @@ pub(super) fn with_large_body(
     body: Bytes,
     budget: &MemoryBudget,
 ) -> Result<HttpResponse, Status> {
-    Ok(with_pieces(builder, budget.hold_text(body)?.into()))
+    Ok(with_pieces(builder, budget.hold_shared_text(body)?.into()))
 }
 
 fn with_pieces(builder: &mut HttpResponseBuilder, mut text: Pieces) -> HttpResponse {

@@ -4,6 +4,8 @@
 //! The size limit for one body (`body.rs`) is not enough: 4,096 connections could then use 12 GB. Nothing is queued: a
 //! request that does not fit is refused with 429, and clients retry such requests automatically.
 
+mod shared;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -276,6 +278,8 @@ pub(super) struct MemoryBudget {
     decoded: Rc<Cell<usize>>,
     /// Bytes of unread response texts. Atomic, because the last piece of a text may be dropped on any thread.
     texts: Arc<AtomicUsize>,
+    /// The texts that several clients may be reading.
+    shared_texts: shared::SharedTexts,
     /// Clients that are connected to pods.
     streams: Rc<Cell<usize>>,
     /// Connections that are forwarded to ports of pods.
