@@ -11,6 +11,8 @@ mod accounts;
 mod audit;
 #[path = "http_api/custom.rs"]
 mod custom;
+#[path = "http_api/custom_watches.rs"]
+mod custom_watches;
 #[path = "http_api/extensions.rs"]
 mod extensions;
 #[path = "http_api/flows.rs"]

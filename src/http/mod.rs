@@ -19,6 +19,7 @@ mod connections;
 mod context;
 mod continuation;
 mod convert;
+mod definition_change;
 mod descriptions;
 mod discovery;
 mod discovery_cache;

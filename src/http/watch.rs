@@ -26,6 +26,7 @@ use super::call::Call;
 use super::connection::WriteTimeoutGuard;
 use super::context::Context;
 use super::convert::convert_and_cache;
+use super::definition_change::{self, DefinitionChange};
 use super::flow::Flow;
 use super::metrics::StreamGuard;
 use super::read;
@@ -91,6 +92,7 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         .context
         .budget
         .hold_objects(subscription.backlog.len())?;
+    let definition_change = definition_change::subscribe(&call.context, &call.path.kind).await?;
     let now = Instant::now();
     let watcher = Watcher {
         bookmarks: match (
@@ -121,6 +123,7 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         backlog_reservation: Some(reservation),
         unsent: Pieces::default(),
         events: subscription.events,
+        definition_change,
         paused_until: now,
         next_bookmark_at: now + BOOKMARK_INTERVAL,
         ends_at: now + timeout,
@@ -222,6 +225,7 @@ struct Watcher {
     /// The pieces of the last lines that the client has not read yet.
     unsent: Pieces,
     events: Receiver<Arc<Vec<Event>>>,
+    definition_change: DefinitionChange,
     after_revision: Revision,
     /// The newest revision up to which the watch has received all changes.
     revision: Revision,
@@ -393,6 +397,7 @@ impl Watcher {
                 self.has_ended = true;
                 return self.flush_and_bookmark(out).await;
             }
+            () = &mut self.definition_change => self.end_after_queued_changes(),
             () = sleep_until(self.next_bookmark_at), if self.bookmarks != Bookmarks::Disabled => return self.flush_and_bookmark(out).await,
             batch = self.events.recv() => match batch {
                 Some(batch) => self.collect_batches(batch).await,
@@ -400,6 +405,14 @@ impl Watcher {
             }
         }
         Ok(())
+    }
+
+    /// Closes the subscription. The watch sends the changes that have already arrived, and then ends.
+    fn end_after_queued_changes(&mut self) {
+        self.definition_change = definition_change::never();
+        self.events.close();
+        // After a bookmark, the client would skip the changes that no longer arrive.
+        self.bookmarks = Bookmarks::Disabled;
     }
 
     /// Waits until the current pause is over, and queues `batch`. Also queues the batches that have arrived meanwhile,

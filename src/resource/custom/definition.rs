@@ -239,7 +239,7 @@ impl Definition {
     }
 
     /// Whether the definition was parsed from exactly this JSON.
-    pub(super) fn is_parsed_from(&self, source: &Bytes) -> bool {
+    pub fn is_parsed_from(&self, source: &Bytes) -> bool {
         let is_same_buffer =
             self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
         is_same_buffer || self.source == *source
