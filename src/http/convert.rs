@@ -16,8 +16,9 @@ use crate::resource::kinds::registry::AnyKind;
 
 /// The most objects in one request to the webhook.
 const BATCH_OBJECTS_MAX: usize = 500;
-/// A request to the webhook is sent once its objects have this many bytes.
-const BATCH_BYTES_MAX: usize = 1 << 20;
+/// A request to the webhook is sent once its objects have this many bytes. A value takes at least two bytes. So these
+/// bytes and one more object have fewer values than the answer may have (`LIST_VALUES_MAX` in `resource/limits.rs`).
+const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// Converts stored values with the webhook and caches the results, so that the values can later be read in the version
 /// of `kind`.

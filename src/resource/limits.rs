@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | body: JSON, YAML, protobuf | [`BODY_BYTES_MAX`], [`DEPTH_MAX`], [`VALUES_MAX`], [`KEY_BYTES_MAX`] | `http/body.rs`, `schema/document.rs`, `schema/protobuf.rs` |
 //! | YAML | also [`YAML_ANCHORS_MAX`]; content repeated by aliases counts as if it had been sent | `schema/document.rs` |
+//! | answer of a conversion webhook or of a metrics server | [`LIST_VALUES_MAX`], [`LIST_DEPTH_MAX`]; each converted object: the limits of a body | `schema/document.rs`, `custom/conversion.rs` |
 //! | patch, and the patched object | the limits of a body, and all `PATCH_…` constants | `patch.rs` |
 //! | head: request line and headers | [`HEAD_BYTES_MAX`] | `http/server.rs` |
 //! | path | [`PATH_BYTES_MAX`] | `http/adapter.rs`, `http/route.rs` |
@@ -21,7 +22,7 @@
 //! | paths, columns, versions and names of a CustomResourceDefinition | number and bytes, defined where they are checked | `custom/definition_rules.rs` |
 //! | parsed schemas of all definitions that requests and watches use | bytes, defined where they are checked; refused with 429 | `custom.rs` |
 //! | the texts in a table row of a custom resource | bytes, defined where they are checked; longer texts are cut | `custom/columns.rs` |
-//! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out | `discovery/openapi/parts.rs` |
+//! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out, and `info.description` says so | `discovery/openapi/parts.rs` |
 //! | all quotas of a namespace, all admission policies, all definitions, all APIServices | number and bytes, defined where they are checked | `plan/read_by_all.rs` |
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
 //!
@@ -42,6 +43,12 @@ pub const DEPTH_MAX: usize = 64;
 /// take only 2 bytes on the wire but up to 700 bytes in memory, and a write holds several copies of the object. With
 /// this limit, one copy takes at most 35 MB. A typical pod has a few hundred values.
 pub const VALUES_MAX: usize = 50_000;
+
+/// Maximum number of values in another server's answer that has many objects. The metrics of ten thousand pods fit.
+pub const LIST_VALUES_MAX: usize = 4 * VALUES_MAX;
+
+/// Maximum nesting in such an answer. The extra levels are for the list around the objects, and for `managedFields`.
+pub const LIST_DEPTH_MAX: usize = DEPTH_MAX + 16;
 
 /// The number of parser events that the aliases of a YAML text may expand to, for each byte of the text. A scalar is
 /// one event; an object or a list is two.
@@ -166,6 +173,8 @@ pub enum Limit {
     Depth,
     /// [`VALUES_MAX`].
     Values,
+    /// [`LIST_VALUES_MAX`] or [`LIST_DEPTH_MAX`].
+    List,
     /// [`KEY_BYTES_MAX`].
     Key,
     /// [`BODY_BYTES_MAX`], applied to the sum of all strings. YAML aliases can make that sum larger than the body.
@@ -182,6 +191,10 @@ impl fmt::Display for Limit {
             Self::Values => write!(
                 f,
                 "Too many: the whole may have at most {VALUES_MAX} values"
+            ),
+            Self::List => write!(
+                f,
+                "Too large: an answer may have at most {LIST_VALUES_MAX} values, in at most {LIST_DEPTH_MAX} levels"
             ),
             Self::Key => write!(f, "Too long: a name may have at most {KEY_BYTES_MAX} bytes"),
             Self::Text => write!(
@@ -207,12 +220,27 @@ pub struct Exceeded {
 pub struct SizeCounter {
     values: Cell<usize>,
     text_bytes: Cell<usize>,
+    /// Whether the document is an answer with many objects.
+    is_list: bool,
 }
 
 impl SizeCounter {
+    /// A counter for another server's answer that has many objects. It allows long keys, because a key in
+    /// `managedFields` may contain a value.
+    pub fn for_list() -> Self {
+        Self {
+            is_list: true,
+            ..Self::default()
+        }
+    }
+
     /// Counts one value. `depth` is the number of lists and objects around it.
     pub fn count_value(&self, depth: usize) -> Result<(), Limit> {
         self.values.set(self.values.get() + 1);
+        if self.is_list {
+            let fits = self.values.get() <= LIST_VALUES_MAX && depth <= LIST_DEPTH_MAX;
+            return if fits { Ok(()) } else { Err(Limit::List) };
+        }
         if self.values.get() > VALUES_MAX {
             return Err(Limit::Values);
         }
@@ -233,7 +261,7 @@ impl SizeCounter {
 
     /// Counts a field name or map key.
     pub fn count_key(&self, key: &str) -> Result<(), Limit> {
-        if key.len() > KEY_BYTES_MAX {
+        if key.len() > KEY_BYTES_MAX && !self.is_list {
             return Err(Limit::Key);
         }
         self.count_text(key)

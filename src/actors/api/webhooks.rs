@@ -100,8 +100,8 @@ impl Webhooks {
             .header(USER_AGENT, "kagero-admission")
             .body(Full::new(Bytes::from(body)))
             .map_err(io::Error::other)?;
-        // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. They
-        // do not apply to a ConversionReview, whose answer may contain many objects.
+        // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. A
+        // ConversionReview has higher limits, because its answer may contain many objects.
         let is_review = question.body["kind"] == "AdmissionReview";
         self.request(stream, request, is_review).await
     }
@@ -112,17 +112,17 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<Value> {
-        let applies_object_limits = false;
-        self.request(stream, request, applies_object_limits).await
+        let is_one_object = false;
+        self.request(stream, request, is_one_object).await
     }
 
-    /// Like [`Self::request_json`]. If `applies_object_limits` is true, the answer must be within the limits of
-    /// `resource/limits.rs`.
+    /// Like [`Self::request_json`]. If `is_one_object` is true, the answer has the limits of a request's body.
+    /// Otherwise it has the higher limits of a list (see `resource/limits.rs`).
     async fn request(
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
-        applies_object_limits: bool,
+        is_one_object: bool,
     ) -> io::Result<Value> {
         let handshake_result = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
@@ -136,11 +136,12 @@ impl Webhooks {
             let (body, _permits) = self.read_body(response.into_body()).await?;
             let bytes = body.len();
             let parse = move || {
-                if applies_object_limits {
-                    let document = document::from_json(&body).map_err(io::Error::other)?;
-                    return Ok(document.value);
-                }
-                serde_json::from_slice::<Value>(&body).map_err(io::Error::other)
+                let read = if is_one_object {
+                    document::from_json(&body)
+                } else {
+                    document::list_from_json(&body)
+                };
+                read.map(|read| read.value).map_err(io::Error::other)
             };
             let parsed = self.workers.run(bytes, parse).await;
             parsed.map_err(io::Error::other)?

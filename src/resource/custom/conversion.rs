@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::{Resource, coerce};
 use crate::resource::outside::{Answer, Question, Server};
+use crate::resource::schema::document;
 use crate::resource::schema::json::{copy_field, hash, non_empty_str, remove};
 
 /// How long a conversion may take, as in Kubernetes.
@@ -193,13 +194,19 @@ impl Resource {
         let pairs = objects.iter().zip(converted);
         let objects_with_metadata = pairs.map(|(original, conversion)| {
             let mut object = conversion.clone();
+            // Check only the metadata that the webhook may change. With the rest, a stored object may exceed the limits.
+            object["metadata"] = json!({});
+            for field in ["labels", "annotations"] {
+                copy_field(&mut object["metadata"], &conversion["metadata"], field);
+            }
+            document::check(&object).map_err(|exceeded| failure(&exceeded.to_string()))?;
             object["metadata"] = original["metadata"].clone();
             for field in ["labels", "annotations"] {
                 copy_field(&mut object["metadata"], &conversion["metadata"], field);
             }
-            object
+            Ok(object)
         });
-        Ok(objects_with_metadata.collect())
+        objects_with_metadata.collect()
     }
 
     /// If the object's version is not the version of this resource, replaces the object by its cached conversion. Then
@@ -291,5 +298,18 @@ mod tests {
             (&served["apiVersion"], &served["metadata"]),
             (&json!("a.com/v2"), &metadata)
         );
+    }
+
+    #[test]
+    fn a_converted_object_has_the_limits_of_a_body() {
+        let stored = json!({"apiVersion": "a.com/v1", "kind": "A", "metadata": {"name": "x"}});
+        let mut converted = stored.clone();
+        converted["apiVersion"] = json!("a.com/v2");
+        converted["spec"] = json!(vec![0; crate::resource::limits::VALUES_MAX]);
+        let response =
+            json!({"uid": "q", "result": {"status": "Success"}, "convertedObjects": [converted]});
+        let answer = Ok(json!({ "response": response }));
+        let error = resource().cache_conversions(&[stored], "q", &answer);
+        assert!(error.unwrap_err().contains("Too many"));
     }
 }

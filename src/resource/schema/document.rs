@@ -45,6 +45,11 @@ pub fn from_json(bytes: &[u8]) -> Result<Document, DocumentError> {
     from_json_part(bytes, &SizeCounter::default())
 }
 
+/// Reads another server's answer that may have many objects.
+pub fn list_from_json(bytes: &[u8]) -> Result<Document, DocumentError> {
+    from_json_part(bytes, &SizeCounter::for_list())
+}
+
 /// Reads JSON that is part of a larger document; `counter` counts the whole document.
 pub fn from_json_part(bytes: &[u8], counter: &SizeCounter) -> Result<Document, DocumentError> {
     let state = ReadState::new(counter);
@@ -346,5 +351,22 @@ mod tests {
         assert!(from_yaml(b"a: 1\n---\nb: 2\n").is_err());
         assert!(from_yaml(b"a: .nan\n").is_err());
         assert!(from_yaml(b"a: [\n").is_err());
+    }
+
+    #[test]
+    fn an_answer_with_many_objects_has_higher_limits() {
+        let values = |count: usize| json!(vec![0; count]).to_string();
+        let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
+        for text in [values(2 * VALUES_MAX), nested(DEPTH_MAX + 8)] {
+            assert!(from_json(text.as_bytes()).is_err());
+            assert!(list_from_json(text.as_bytes()).is_ok());
+        }
+        for text in [
+            values(limits::LIST_VALUES_MAX),
+            nested(limits::LIST_DEPTH_MAX + 2),
+        ] {
+            let error = list_from_json(text.as_bytes()).unwrap_err();
+            assert!(error.to_string().contains("Too large"), "{error}");
+        }
     }
 }
