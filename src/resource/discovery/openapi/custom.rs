@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::parts::{self, DOCUMENT_BYTES_MAX};
-use super::{FORMAT_VERSION, Served, component_name, document_of, info, reference};
+use super::{FORMAT_VERSION, Served, component_name, document_of, reference};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 use crate::resource::schema;
@@ -32,8 +32,7 @@ pub fn paths(resources: &[Resource]) -> Map<String, Value> {
 /// The document of these custom resources, as JSON.
 pub fn document(resources: &[Resource]) -> String {
     let all_parts = parts::from_documents(resources.iter().map(resource_document));
-    let (paths, schemas) = parts::to_json(all_parts, DOCUMENT_BYTES_MAX);
-    let info = info();
+    let (paths, schemas, info) = parts::to_json(all_parts, DOCUMENT_BYTES_MAX);
     format!(
         r#"{{"components":{{"schemas":{{{schemas}}}}},"info":{info},"openapi":"3.0.0","paths":{{{paths}}}}}"#
     )

@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-/// When the large document has reached this many bytes, further custom resources are left out. The limit is enough for
-/// about three thousand small custom resources.
+use super::info;
+
+/// When the large document has reached this many bytes, further custom resources are left out, and the document's
+/// `info.description` says so. The limit is enough for about three thousand small custom resources.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 /// What one small document adds to the large one.
@@ -39,18 +41,35 @@ pub(super) fn members(value: Value) -> Map<String, Value> {
     }
 }
 
-/// The paths and the schemas of the parts, each as JSON without the outer braces. Ignores the remaining parts when the
-/// output has reached `bytes_max` bytes.
-pub(super) fn to_json(parts: impl Iterator<Item = Part>, bytes_max: usize) -> (String, String) {
+/// The `info` of a document. `left_out` are the parts that did not fit into it; they are counted, but not built.
+pub(super) fn info_with_warning(left_out: &impl Iterator<Item = Part>, bytes_max: usize) -> Value {
+    let mut info = info();
+    let (count, _) = left_out.size_hint();
+    if count > 0 {
+        info["description"] = format!(
+            "This document is incomplete, because it has reached the limit of {bytes_max} bytes. Versions of custom \
+             resources that are left out: {count}."
+        )
+        .into();
+    }
+    info
+}
+
+/// The paths and the schemas of the parts, each as JSON without the outer braces, and the document's `info`. Leaves out
+/// the remaining parts when the output has reached `bytes_max` bytes.
+pub(super) fn to_json(
+    mut parts: impl Iterator<Item = Part>,
+    bytes_max: usize,
+) -> (String, String, Value) {
     let (mut paths, mut schemas) = (String::new(), String::new());
-    for part in parts {
+    for part in parts.by_ref() {
         append_members(&mut paths, part.paths);
         append_members(&mut schemas, part.schemas);
         if paths.len() + schemas.len() >= bytes_max {
             break;
         }
     }
-    (paths, schemas)
+    (paths, schemas, info_with_warning(&parts, bytes_max))
 }
 
 /// Appends the members to `out` as JSON, without the outer braces.
@@ -71,8 +90,12 @@ mod tests {
     #[test]
     fn documents_are_joined_until_the_limit_is_reached() {
         let document = |n: usize| json!({"paths": {format!("/{n}"): n}, "components": {"schemas": {"shared": n}}});
-        let (paths, schemas) = to_json(from_documents((0..1_000).map(document)), 30);
+        let (paths, schemas, info) = to_json(from_documents((0..1_000).map(document)), 30);
         assert_eq!(paths, r#""/0":0,"/1":1,"/2":2"#);
         assert_eq!(schemas, r#""shared":0"#);
+        let warning = info["description"].as_str().unwrap();
+        assert!(warning.ends_with("left out: 997."), "{warning}");
+        let (_, _, info) = to_json(from_documents((0..3).map(document)), 30);
+        assert!(info["description"].is_null());
     }
 }

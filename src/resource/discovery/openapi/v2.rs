@@ -8,7 +8,7 @@ mod protobuf;
 use serde_json::{Map, Value, json};
 
 use super::parts::{self, DOCUMENT_BYTES_MAX, Part, members};
-use super::{Served, custom, document_of, info};
+use super::{Served, custom, document_of};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 
@@ -27,7 +27,7 @@ pub fn hash_and_document(
     let documents = std::iter::once(document_of(&kinds)).chain(custom_documents);
     let translated = parts::from_documents(documents).map(to_v2_part);
     let mut body = if is_protobuf {
-        to_protobuf(translated)
+        to_protobuf(translated, DOCUMENT_BYTES_MAX)
     } else {
         to_json(translated).into_bytes()
     };
@@ -48,22 +48,24 @@ fn to_v2_part(mut part: Part) -> Part {
 }
 
 fn to_json(translated: impl Iterator<Item = Part>) -> String {
-    let (paths, schemas) = parts::to_json(translated, DOCUMENT_BYTES_MAX);
-    let info = info();
+    let (paths, schemas, info) = parts::to_json(translated, DOCUMENT_BYTES_MAX);
     format!(r#"{{"definitions":{{{schemas}}},"info":{info},"paths":{{{paths}}},"swagger":"2.0"}}"#)
 }
 
 /// Encodes each part as a document of its own. The client still sees one document, because protobuf decoders merge
-/// consecutive messages.
-fn to_protobuf(translated: impl Iterator<Item = Part>) -> Vec<u8> {
-    let mut body = protobuf::encode(&json!({"swagger": "2.0", "info": info()}));
-    for part in translated {
+/// consecutive messages: `paths` and `definitions` are messages that hold a repeated field, and a decoder joins these
+/// lists. No name appears in two parts.
+fn to_protobuf(mut translated: impl Iterator<Item = Part>, bytes_max: usize) -> Vec<u8> {
+    let mut body = protobuf::encode(&json!({"swagger": "2.0"}));
+    for part in translated.by_ref() {
         let document = json!({"paths": part.paths, "definitions": part.schemas});
         body.extend(protobuf::encode(&document));
-        if body.len() >= DOCUMENT_BYTES_MAX {
+        if body.len() >= bytes_max {
             break;
         }
     }
+    let info = parts::info_with_warning(&translated, bytes_max);
+    body.extend(protobuf::encode(&json!({ "info": info })));
     body
 }
 

@@ -62,6 +62,7 @@ fn info_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
         "title" => (1, Encoding::String),
         "version" => (2, Encoding::String),
+        "description" => (3, Encoding::String),
         _ => return None,
     })
 }

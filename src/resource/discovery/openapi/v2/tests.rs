@@ -106,3 +106,10 @@ fn the_protobuf_encoding_matches_googles_encoder() {
     }
     assert_eq!(hex, include_str!("document.hex").trim_end());
 }
+
+#[test]
+fn a_protobuf_document_says_how_many_parts_are_left_out() {
+    let document = |n: usize| json!({"paths": {format!("/{n}"): {}}});
+    let body = to_protobuf(parts::from_documents((0..5).map(document)), 1);
+    assert!(body.ends_with(b"left out: 4."));
+}
