@@ -483,6 +483,16 @@ impl Agent {
     }
 }
 
+#[cfg(test)]
+impl Agent {
+    /// Changes a pod's start time without any input. The next status that is built shows the new time.
+    pub(super) fn set_start_time(&mut self, uid: &str, time: Timestamp) {
+        if let Some(state) = self.pods.get_mut(uid) {
+            state.started_at = time;
+        }
+    }
+}
+
 /// Reports a pod's status if it has changed since the last report.
 fn report_status(
     state: &mut PodState,
@@ -493,7 +503,7 @@ fn report_status(
     let Some(assignment) = &state.desired else {
         return;
     };
-    if !state.is_state_known() {
+    if !state.is_state_known() || (state.is_report_final && state.reported.is_some()) {
         return;
     }
     let status = status::status(state, assignment, node, wall);
@@ -503,6 +513,7 @@ fn report_status(
         status,
         gone: state.gone && state.is_deleted(),
     };
+    state.is_report_final = state.has_settled();
     if state.reported.as_ref() == Some(&report) {
         return;
     }

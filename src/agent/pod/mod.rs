@@ -3,6 +3,7 @@
 //! `observe` and `on_performed` update the state from the runtime, `plan.rs` decides what to do next, and
 //! `../status.rs` turns the state into a `PodStatus`.
 
+mod ended;
 mod ephemeral;
 mod evicted;
 mod failures;
@@ -15,6 +16,7 @@ mod slot;
 mod unique;
 mod watch;
 
+use ended::terminal_phase_of;
 use evicted::FilesState;
 pub(super) use plan::should_restart;
 pub(super) use rendered::RenderLimiter;
@@ -27,7 +29,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, PodStatus, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, ResourceRequirements};
 
 use super::maps::Maps;
 use super::operation::{Action, Operation, Outcome, Report};
@@ -118,6 +120,8 @@ pub(super) struct PodState {
     pub(super) gone: bool,
     /// The last report to the leader.
     pub(super) reported: Option<Report>,
+    /// The pod has ended, and nothing has changed since `reported` was built (see `ended.rs`).
+    pub(super) is_report_final: bool,
     /// The CPU and memory that the node has allocated to the pod.
     allocated: Option<Requests>,
     /// The resources that the pod's current definition requests.
@@ -169,6 +173,7 @@ impl PodState {
             started_at: wall,
             gone: false,
             reported: None,
+            is_report_final: false,
             files_state: FilesState::default(),
             sandbox_attempt: 0,
             stale_sandboxes: BTreeSet::new(),
@@ -232,6 +237,7 @@ impl PodState {
             self.update_requests(&assignment);
         }
         self.desired = Some(assignment);
+        self.is_report_final = false;
         if has_changed {
             self.render_again();
         }
@@ -344,6 +350,7 @@ impl PodState {
             return false;
         }
         self.needs_inventory = false;
+        self.is_report_final = self.is_report_final && self.knows_all(&sandboxes, &containers);
         self.observe_sandboxes(sandboxes);
         self.observe_containers(containers, now, wall);
         if !self.is_state_known {
@@ -472,6 +479,7 @@ impl PodState {
             return false;
         }
         self.last_ended_count = ended_count;
+        self.is_report_final = false;
         if let Outcome::Failed { failure, message } = outcome {
             self.on_failed(entry, failure, message, now, wall);
             return true;
@@ -578,18 +586,4 @@ impl PodState {
             operation,
         });
     }
-}
-
-/// The phase in a stored status, if that phase is final. A final phase never changes, whatever the containers do.
-fn terminal_phase_of(status: &PodStatus) -> Option<TerminalPhase> {
-    let phase = match status.phase.as_deref() {
-        Some("Succeeded") => "Succeeded",
-        Some("Failed") => "Failed",
-        _ => return None,
-    };
-    Some(TerminalPhase {
-        phase,
-        reason: status.reason.clone(),
-        message: status.message.clone(),
-    })
 }

@@ -259,3 +259,24 @@ fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time(
     assert_eq!(world.pods["a"]["status"]["phase"], "Pending");
     assert_eq!(world.pods["b"]["status"]["reason"], "OutOfcontainers");
 }
+
+#[test]
+fn the_status_of_an_ended_pod_is_built_again_only_after_a_change() {
+    let mut world = World::new();
+    let spec = r#"{"restartPolicy":"Never","containers":[{"name":"c","image":"i:1"}]}"#;
+    world.pods.insert("p".into(), object("p", spec).unwrap());
+    world.feed(world.listing());
+    world.send_desired(true, &["p"], Vec::new());
+    world.exit_containers(|_| true, 0);
+    world.feed(world.listing());
+    assert_eq!(world.pods["p"]["status"]["phase"], "Succeeded");
+    let start_time = |world: &World| world.pods["p"]["status"]["startTime"].clone();
+    let before = start_time(&world);
+    let later = Timestamp::from_second(60).unwrap();
+    world.agent.set_start_time("p", later);
+    world.feed(Input::Tick);
+    world.feed(world.listing());
+    assert_eq!(start_time(&world), before);
+    world.send_desired(false, &["p"], Vec::new());
+    assert_ne!(start_time(&world), before);
+}
