@@ -293,7 +293,8 @@ impl Agent {
             state.on_maps_changed(&changed, &self.maps);
         }
         let mut new_uids = Vec::new();
-        for wanted in desired.upsert {
+        let mut free_containers = self.containers_max().saturating_sub(self.container_count());
+        for mut wanted in desired.upsert {
             let Some(pod) = pod_ref(&wanted.pod) else {
                 continue;
             };
@@ -321,6 +322,7 @@ impl Agent {
             {
                 state.extend_lease(lease.until);
             }
+            state.admit_ephemeral(&mut wanted, &mut free_containers);
             state.set_desired(wanted, &self.maps);
             if self.has_inventory {
                 state.restore_from_status(now, wall);
@@ -329,16 +331,25 @@ impl Agent {
         self.reject_excess_pods(&new_uids);
     }
 
+    /// The maximum number of containers in all active pods.
+    fn containers_max(&self) -> u64 {
+        let for_all_pods = self.node.pods_max.saturating_mul(CONTAINERS_PER_POD);
+        for_all_pods.max(NODE_CONTAINERS_MIN)
+    }
+
+    /// The number of containers in all active pods.
+    fn container_count(&self) -> u64 {
+        let active = self.pods.values().filter(|pod| pod.is_active());
+        active.map(PodState::container_count).sum()
+    }
+
     /// Rejects the newest pods if the node has more pods or containers than its limits allow. The scheduler respects
     /// the limit of pods, but a user may write `nodeName` into a pod directly.
     fn reject_excess_pods(&mut self, new_uids: &[Uid]) {
         let pods_max = self.node.pods_max;
-        let containers_max = pods_max
-            .saturating_mul(CONTAINERS_PER_POD)
-            .max(NODE_CONTAINERS_MIN);
-        let active = self.pods.values().filter(|pod| pod.is_active());
-        let mut pods = active.clone().count() as u64;
-        let mut containers: u64 = active.map(PodState::container_count).sum();
+        let containers_max = self.containers_max();
+        let mut pods = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
+        let mut containers = self.container_count();
         for uid in new_uids.iter().rev() {
             let Some(pod) = self.pods.get_mut(uid).filter(|pod| pod.is_active()) else {
                 continue;

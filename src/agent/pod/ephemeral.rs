@@ -1,9 +1,34 @@
 //! Ephemeral containers (`kubectl debug`): they are added to a running pod, and they are never restarted.
 
-use super::super::types::Assignment;
+use super::super::types::{Assignment, DesiredPod};
 use super::{PodState, Slot, StepContext};
 
 impl PodState {
+    /// Removes the new ephemeral containers that do not fit on the node from `wanted.hashes`, so that they do not run.
+    /// `free` is the number of containers that the node can still take. The next change of the pod tries again.
+    pub(crate) fn admit_ephemeral(&mut self, wanted: &mut DesiredPod, free: &mut u64) {
+        if !self.is_active() {
+            return;
+        }
+        let wanted_count = wanted.hashes.len();
+        wanted.hashes.retain(|name, _| {
+            if self.hashes.contains_key(name) {
+                return true;
+            }
+            let fits = *free > 0;
+            *free = free.saturating_sub(1);
+            fits
+        });
+        let refused = wanted_count - wanted.hashes.len();
+        if refused > 0 {
+            let message = format!(
+                "Node didn't have enough resource: containers. Ephemeral containers that are not started: {refused}"
+            );
+            let is_warning = true;
+            self.notes.push((is_warning, "OutOfcontainers", message));
+        }
+    }
+
     /// Starts the ephemeral containers that have not run yet, regardless of the pod's restart policy.
     pub(super) fn run_ephemeral(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) {
         for container in &assignment.ephemeral {

@@ -205,6 +205,8 @@ impl PodState {
             pod: wanted.pod,
             ..Assignment::default()
         };
+        let is_admitted = |container: &Container| self.hashes.contains_key(&container.name);
+        assignment.ephemeral.retain(is_admitted);
         assignment.set_referenced(maps.lookup(&self.reads));
         self.assign(assignment);
     }

@@ -280,3 +280,27 @@ fn the_status_of_an_ended_pod_is_built_again_only_after_a_change() {
     world.send_desired(false, &["p"], Vec::new());
     assert_ne!(start_time(&world), before);
 }
+
+#[test]
+fn ephemeral_containers_beyond_the_container_limit_are_not_started() {
+    let mut world = World::new();
+    world.agent = Agent::new(NodeInfo {
+        pods_max: 10,
+        ..node()
+    });
+    let container = |n: u64| json!({"name": format!("c{n}"), "image": "i:1"});
+    let containers: Vec<Value> = (3..bounds::NODE_CONTAINERS_MIN + 2)
+        .map(container)
+        .collect();
+    let volume = json!({"name": "v", "configMap": {"name": "missing"}});
+    let spec = json!({"containers": containers, "volumes": [volume]}).to_string();
+    world.pods.insert("p".into(), object("p", &spec).unwrap());
+    world.feed(world.listing());
+    world.send_desired(true, &["p"], Vec::new());
+    let ephemeral: Value = (0..3).map(container).collect();
+    world.pods.get_mut("p").unwrap()["spec"]["ephemeralContainers"] = ephemeral;
+    world.send_desired(false, &["p"], Vec::new());
+    let statuses = &world.pods["p"]["status"]["ephemeralContainerStatuses"];
+    assert_eq!(statuses.as_array().unwrap().len(), 1);
+    assert!(world.output.contains("are not started: 2"));
+}
