@@ -46,8 +46,23 @@ pub(super) struct Slice {
     address_type: String,
     #[serde(default)]
     endpoints: Option<Vec<Endpoint>>,
-    #[serde(default)]
+    /// Sorted by name, because each of a thousand ports of the Service is searched in each slice.
+    #[serde(default, deserialize_with = "sorted_by_name")]
     ports: Option<Vec<EndpointPort>>,
+}
+
+fn sorted_by_name<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<EndpointPort>>, D::Error> {
+    let mut ports = Option::<Vec<EndpointPort>>::deserialize(deserializer)?;
+    if let Some(ports) = &mut ports {
+        ports.sort_by(|a, b| port_name(a).cmp(port_name(b)));
+    }
+    Ok(ports)
+}
+
+fn port_name(port: &EndpointPort) -> &str {
+    port.name.as_deref().unwrap_or_default()
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -64,6 +79,14 @@ impl Slice {
             "IPv6" => Some(IpFamily::V6),
             _ => None,
         }
+    }
+
+    /// The ports that have this name.
+    fn ports_named(&self, name: &str) -> &[EndpointPort] {
+        let ports = self.ports.as_deref().unwrap_or_default();
+        let start = ports.partition_point(|port| port_name(port) < name);
+        let end = ports.partition_point(|port| port_name(port) <= name);
+        &ports[start..end]
     }
 
     /// The number of endpoints.
@@ -376,10 +399,9 @@ fn candidates<'a>(port: &ServicePort, groups: &[SliceEndpoints<'a>]) -> Vec<Cand
     let name = port.name.as_deref().unwrap_or_default();
     let mut found = Vec::new();
     for group in groups {
-        let ports = group.slice.ports.iter().flatten();
+        let ports = group.slice.ports_named(name).iter();
         let matching = ports.filter(|slice_port| {
-            slice_port.name.as_deref().unwrap_or_default() == name
-                && protocol(slice_port.protocol.as_deref()) == protocol(port.protocol.as_deref())
+            protocol(slice_port.protocol.as_deref()) == protocol(port.protocol.as_deref())
         });
         let numbers: Vec<u16> = matching
             .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
@@ -508,5 +530,16 @@ mod tests {
         let (groups, dropped_endpoints) =
             endpoint_groups(&[&slice; 10], 3, &NodeLocation::default());
         assert_eq!((groups.len(), dropped_endpoints), (3, 7));
+    }
+
+    #[test]
+    fn ports_in_any_order_are_found_by_name() {
+        let ports = json!([{"name": "b", "port": 1}, {"name": "a", "port": 2}, {"port": 3}]);
+        let slice: Slice = serde_json::from_value(json!({ "ports": ports })).unwrap();
+        let number = |name: &str| slice.ports_named(name).first().and_then(|port| port.port);
+        assert_eq!(
+            ["b", "a", "", "c"].map(number),
+            [Some(1), Some(2), Some(3), None]
+        );
     }
 }

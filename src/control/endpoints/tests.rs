@@ -414,3 +414,14 @@ fn the_total_number_of_ports_in_the_slices_of_a_service_is_limited() {
     // Each pod needs its own group of 1,000 ports, and all groups together may have 20,000 ports.
     assert_eq!(outcome.unwrap().writes.len(), 20);
 }
+
+#[test]
+fn a_service_with_the_most_ports_gets_a_slice() {
+    let mut world = World::new();
+    let port = |n: usize| json!({"name": format!("p{n}"), "port": n});
+    let ports: Vec<Value> = (1..=1_024).map(port).collect();
+    create_service(&mut world, "web", json!({ "ports": ports }));
+    create_pod(&mut world, "a", "10.42.0.2", json!({}));
+    settle(&mut world);
+    assert_eq!(slices(&world)[0].ports.as_ref().unwrap().len(), 1_024);
+}

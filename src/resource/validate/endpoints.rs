@@ -13,8 +13,8 @@ use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 const ENDPOINTS_MAX: usize = 1_000;
-/// The maximum number of ports in a slice, and of addresses in an endpoint, as in Kubernetes.
-const PORTS_OR_ADDRESSES_MAX: usize = 100;
+/// The maximum number of addresses in an endpoint, as in Kubernetes.
+const ADDRESSES_MAX: usize = 100;
 
 /// Validates a `v1 Endpoints` object.
 pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
@@ -52,7 +52,7 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
             causes.required(format!("{path}.addresses"), detail);
         }
         check_count(
-            PORTS_OR_ADDRESSES_MAX,
+            ADDRESSES_MAX,
             addresses.len(),
             &format!("{path}.addresses"),
             causes,
@@ -62,8 +62,7 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
         }
         check_hostname(endpoint, path, causes);
     }
-    let port_count = object["ports"].as_array().map_or(0, Vec::len);
-    check_count(PORTS_OR_ADDRESSES_MAX, port_count, "ports", causes);
+    // The ports have only the limit of every list (`ITEMS_MAX`), so that all ports of any Service fit into a slice.
     check_ports(object, "", causes);
 }
 
