@@ -17,11 +17,10 @@ use super::deployment::template_hash;
 use super::patches::{controller_reference, version_precondition};
 use super::pod_control::Workload;
 use crate::resource::cache::Cached;
+pub(crate) use crate::resource::cache::templates::REVISION_LABEL;
 use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
-/// The label that identifies the template of a pod or of a ControllerRevision.
-pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
 /// How many old revisions are kept by default, as in Kubernetes.
 const DEFAULT_HISTORY_LIMIT: i32 = 10;
 

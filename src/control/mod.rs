@@ -259,6 +259,11 @@ pub enum ReconcileError {
         "Deployment {0} selects by the label {HASH_LABEL}, whose value differs for each ReplicaSet; create the Deployment again without this label"
     )]
     SelectsByHash(ObjectKey),
+    /// The same for a DaemonSet or a StatefulSet, and its ControllerRevisions.
+    #[error(
+        "{0} selects by the label controller-revision-hash, whose value differs for each revision; create it again without this label"
+    )]
+    SelectsByRevision(ObjectKey),
     /// The object lacks a field that every stored object of its kind should have.
     #[error("{kind} {key} has no {field}")]
     Incomplete {

@@ -108,6 +108,10 @@ impl Controller for DaemonSets {
             // Wait until adoptions and releases are stored: a second write to the same version of a pod would conflict.
             return Ok(outcome);
         }
+        if owner.selects_by(REVISION_LABEL) {
+            // No new revision could match this selector, so the controller would create revisions endlessly.
+            return Err(ReconcileError::SelectsByRevision(key.clone()));
+        }
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
         let template = &spec.template;
         let history =

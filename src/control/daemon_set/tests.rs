@@ -311,3 +311,21 @@ fn controllerrevision_lifecycle() {
     finish_rollout(&mut world);
     assert_eq!(images(&world), ["d:1"]);
 }
+
+#[test]
+fn a_selector_with_the_revision_label_is_refused_and_creates_no_revisions() {
+    use crate::resource::validate::{Causes, workload};
+
+    let mut world = world(0, json!({}));
+    let labels = json!({"app": "d", REVISION_LABEL: "x"});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template(&labels, "d:1")});
+    // Only a snapshot of an earlier Kagero version can have such an object.
+    world.merge(SET, json!({ "spec": spec }));
+    let result = DaemonSets.reconcile(&world.cache, &key("d"), world.now, &mut world.entropy);
+    assert!(result.unwrap_err().to_string().contains(REVISION_LABEL));
+    for check in [workload::daemon_set, workload::stateful_set] {
+        let mut causes = Causes::default();
+        check(&world.get(SET).unwrap(), &mut causes);
+        assert!(causes.to_string().contains("may not select by"), "{causes}");
+    }
+}

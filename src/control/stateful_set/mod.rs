@@ -105,6 +105,10 @@ impl Controller for StatefulSets {
             // Finish adopting and releasing pods first: a second write to the same pod version would conflict.
             return Ok(outcome);
         }
+        if owner.selects_by(REVISION_LABEL) {
+            // No new revision could match this selector, so the controller would create revisions endlessly.
+            return Err(ReconcileError::SelectsByRevision(key.clone()));
+        }
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
         let template = &spec.template;
         let history = history::sync::<StatefulSet>(

@@ -12,6 +12,8 @@ use crate::resource::schema::json;
 
 /// The label that the Deployment controller adds to ReplicaSets and their pods. Each ReplicaSet has its own value.
 pub const HASH_LABEL: &str = "pod-template-hash";
+/// The label that identifies the template of a ControllerRevision, and of a pod of a DaemonSet or StatefulSet.
+pub const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// Whether two templates produce equal pods. Ignores [`HASH_LABEL`], and metadata that is not copied to pods.
 pub fn are_equivalent(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::fields::{check_one_of, items_with_paths};
 use super::pod;
 use super::{Causes, check_annotations, check_labels, check_name, check_non_negative};
-use crate::resource::cache::templates::HASH_LABEL;
+use crate::resource::cache::templates::{HASH_LABEL, REVISION_LABEL};
 use crate::resource::request::names;
 use crate::resource::selector::Labels;
 
@@ -13,13 +13,13 @@ use crate::resource::selector::Labels;
 pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let selector = check_common_spec(spec, "deployment", causes);
-    if selector.is_some_and(|selector| selector.has_requirement_on(HASH_LABEL)) {
-        // Kubernetes accepts such a selector, and then creates ReplicaSets and pods forever.
-        let detail = format!(
-            "may not select by the label {HASH_LABEL}: each ReplicaSet of a Deployment gets its own value for this label"
-        );
-        causes.invalid("spec.selector", &spec["selector"], &detail);
-    }
+    forbid_hash_label(
+        spec,
+        selector,
+        HASH_LABEL,
+        "ReplicaSet of a Deployment",
+        causes,
+    );
     check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
     check_deployment_strategy(&spec["strategy"], causes);
     let min_ready_seconds = spec["minReadySeconds"].as_i64().unwrap_or(0);
@@ -33,6 +33,23 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
             value,
             "must be greater than minReadySeconds",
         );
+    }
+}
+
+/// Refuses a selector that uses a label whose value the controller sets. Kubernetes accepts such a selector. Its
+/// controller then creates objects forever, because none of them matches.
+fn forbid_hash_label(
+    spec: &Value,
+    selector: Option<Labels>,
+    label: &str,
+    holder: &str,
+    causes: &mut Causes,
+) {
+    if selector.is_some_and(|selector| selector.has_requirement_on(label)) {
+        let detail = format!(
+            "may not select by the label {label}: each {holder} gets its own value for this label"
+        );
+        causes.invalid("spec.selector", &spec["selector"], &detail);
     }
 }
 
@@ -58,7 +75,8 @@ pub(crate) fn replication_controller(object: &Value, causes: &mut Causes) {
 /// Validates an `apps/v1 DaemonSet`.
 pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    check_common_spec(spec, "daemonset", causes);
+    let selector = check_common_spec(spec, "daemonset", causes);
+    forbid_hash_label(spec, selector, REVISION_LABEL, "revision", causes);
     check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
     let strategy = &spec["updateStrategy"];
     check_one_of(
@@ -95,7 +113,8 @@ pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
 /// Validates an `apps/v1 StatefulSet`.
 pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
     let spec = &with_claim_volumes(&object["spec"]);
-    check_common_spec(spec, "statefulset", causes);
+    let selector = check_common_spec(spec, "statefulset", causes);
+    forbid_hash_label(spec, selector, REVISION_LABEL, "revision", causes);
     check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
     check_one_of(
         spec,
