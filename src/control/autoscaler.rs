@@ -320,7 +320,7 @@ fn decide_replicas(
     if decision.replicas == current {
         return String::new();
     }
-    history.record_change(bounds, decision.replicas - current, now);
+    history.record_change(bounds, decision.replicas.saturating_sub(current), now);
     if decision.replicas > current {
         format!("{name} above target")
     } else {
@@ -512,7 +512,9 @@ fn sample_pod(
     };
     let used = used.map(|containers| {
         let selected = containers.iter().filter(|(name, _)| is_selected(name));
-        selected.map(|(_, used)| amount(used)).sum()
+        selected
+            .map(|(_, used)| amount(used))
+            .fold(0, u64::saturating_add)
     });
     Ok(Sample {
         used,

@@ -85,7 +85,7 @@ impl Controller for DisruptionBudgets {
         let healthy = healthy.count() as i32;
         let (expected, desired) = expected_and_desired_healthy(cache, &pods, spec);
         let allowed = if expected > 0 {
-            (healthy - desired).max(0)
+            healthy.saturating_sub(desired).max(0)
         } else {
             0
         };

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::Outcome;
 use super::claim::{ControllerRefManager, ManagedObjects};
-use super::deployment::template_hash;
+use super::deployment::{next_collision_count, template_hash};
 use super::patches::{controller_reference, version_precondition};
 use super::pod_control::Workload;
 use crate::resource::cache::Cached;
@@ -66,7 +66,7 @@ pub(crate) fn sync<'a, T: Cached>(
             return Some(History { revisions, latest });
         }
         let metadata = version_precondition(&matching.metadata);
-        let patch = json!({"metadata": metadata, "revision": latest_number + 1});
+        let patch = json!({"metadata": metadata, "revision": latest_number.saturating_add(1)});
         outcome.write(workload.writer.patch::<ControllerRevision>(key, patch));
         return None;
     }
@@ -78,14 +78,14 @@ pub(crate) fn sync<'a, T: Cached>(
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let revision_key = ObjectKey::new(namespace, &name);
     if cache.get::<ControllerRevision>(&revision_key).is_some() {
-        let status = json!({"collisionCount": collisions + 1});
+        let status = json!({"collisionCount": next_collision_count(collisions)});
         let owner = ObjectKey::new(namespace, owner_name);
         outcome.write(workload.writer.patch_status::<T>(&owner, status));
         return None;
     }
     let mut revision = new_revision(workload, meta, template, &name, &hash);
     revision["data"] = data;
-    revision["revision"] = json!(latest_number + 1);
+    revision["revision"] = json!(latest_number.saturating_add(1));
     let resource = ResourceName::of::<ControllerRevision>();
     outcome.write(workload.writer.create(resource, namespace, revision));
     None

@@ -25,7 +25,7 @@ use crate::resource::cache::templates::HASH_LABEL;
 use crate::resource::cache::{Cached, Change, controller_of};
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
-pub(crate) use revision::hash as template_hash;
+pub(crate) use revision::{hash as template_hash, next_collision_count};
 
 const KIND: &str = "Deployment";
 const API_VERSION: &str = "apps/v1";
@@ -138,7 +138,7 @@ struct Rollout<'a> {
     spec: &'a DeploymentSpec,
     /// The desired number of pods (`spec.replicas`).
     replicas: i32,
-    /// The maximum number of pods above `replicas` during a roll-out.
+    /// The maximum number of pods above `replicas` during a roll-out. `replicas + max_surge` does not overflow.
     max_surge: i32,
     /// How far the number of available pods may fall below `replicas` during a roll-out.
     max_unavailable: i32,
@@ -250,14 +250,15 @@ fn spec_replicas(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
 }
 
-/// The number of pods that a ReplicaSet has, according to its status.
+/// The number of pods that a ReplicaSet has, according to its status. A client may write a negative count into a status.
+/// Such a count is read as 0, so that the difference of two counts cannot overflow.
 fn status_replicas(set: &ReplicaSet) -> i32 {
-    set.status.as_ref().map_or(0, |s| s.replicas)
+    set.status.as_ref().map_or(0, |s| s.replicas.max(0))
 }
 
 /// The number of a ReplicaSet's pods that are available and will stay. The status may still count pods that the
 /// ReplicaSet is about to delete.
 fn available_replicas(set: &ReplicaSet) -> i32 {
     let available = set.status.as_ref().and_then(|s| s.available_replicas);
-    available.unwrap_or(0).min(spec_replicas(set))
+    available.unwrap_or(0).max(0).min(spec_replicas(set))
 }

@@ -76,6 +76,12 @@ pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
     encoded.map(char::from).collect()
 }
 
+/// The next `status.collisionCount`. A client may write the highest number. The count then starts again at 0, because it
+/// must change to give a new hash.
+pub(crate) fn next_collision_count(collisions: i32) -> i32 {
+    collisions.checked_add(1).unwrap_or(0)
+}
+
 /// A ReplicaSet's revision, 0 if it has none.
 pub(super) fn revision(set: &ReplicaSet) -> i64 {
     let annotations = set.metadata.annotations.as_ref();
@@ -97,7 +103,7 @@ fn append_to_history(history: &str, revision: i64) -> String {
 impl Rollout<'_> {
     fn next_revision(&self) -> i64 {
         let old = self.old.iter().map(|(_, set)| revision(set));
-        old.max().unwrap_or_default() + 1
+        old.max().unwrap_or_default().saturating_add(1)
     }
 
     /// Gives the new ReplicaSet the highest revision and the Deployment's annotations. Copies that revision to the
@@ -176,7 +182,7 @@ impl Rollout<'_> {
         let name = names::with_suffix(&self.key.name, &format!("-{hash}"));
         let key = ObjectKey::new(&self.key.namespace, &name);
         if cache.get::<ReplicaSet>(&key).is_some() {
-            let collisions = json!({"collisionCount": self.collisions() + 1});
+            let collisions = json!({"collisionCount": next_collision_count(self.collisions())});
             let status = WRITER.patch_status::<Deployment>(self.key, collisions);
             return step.outcome.write(status);
         }
@@ -273,5 +279,10 @@ mod tests {
         let long = (1..=10_000).fold(String::new(), |history, n| append_to_history(&history, n));
         assert!(long.ends_with(",9999,10000"), "{long}");
         assert!((1_990..=HISTORY_BYTES_MAX).contains(&long.len()));
+    }
+
+    #[test]
+    fn the_collision_count_always_changes() {
+        assert_eq!([0, i32::MAX].map(next_collision_count), [1, 0]);
     }
 }

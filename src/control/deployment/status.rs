@@ -37,8 +37,18 @@ impl<'a> Rollout<'a> {
     /// A status that has the pod counts of all ReplicaSets, but no conditions.
     fn counts(&self) -> DeploymentStatus {
         let status = |set: &'a ReplicaSet| set.status.as_ref();
-        let available_of = |set| status(set).and_then(|s| s.available_replicas).unwrap_or(0);
-        let ready_of = |set| status(set).and_then(|s| s.ready_replicas).unwrap_or(0);
+        let available_of = |set| {
+            status(set)
+                .and_then(|s| s.available_replicas)
+                .unwrap_or(0)
+                .max(0)
+        };
+        let ready_of = |set| {
+            status(set)
+                .and_then(|s| s.ready_replicas)
+                .unwrap_or(0)
+                .max(0)
+        };
         let available = saturating_sum(self.all().map(|(_, set)| available_of(set)));
         let desired = saturating_sum(self.all().map(|(_, set)| spec_replicas(set)));
         DeploymentStatus {
@@ -232,7 +242,8 @@ fn check_deadline(
 /// Whether any count moved towards completion since the last status.
 fn has_progressed(old_status: &DeploymentStatus, new_status: &DeploymentStatus) -> bool {
     let count = |value: Option<i32>| value.unwrap_or_default();
-    let old_pods = |s: &DeploymentStatus| count(s.replicas) - count(s.updated_replicas);
+    let old_pods =
+        |s: &DeploymentStatus| count(s.replicas).saturating_sub(count(s.updated_replicas));
     count(new_status.updated_replicas) > count(old_status.updated_replicas)
         || old_pods(new_status) < old_pods(old_status)
         || count(new_status.ready_replicas) > count(old_status.ready_replicas)

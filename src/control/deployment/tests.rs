@@ -541,3 +541,24 @@ fn no_replica_set_is_created_for_a_selector_with_the_hash_label() {
             .contains("pod-template-hash")
     );
 }
+
+#[test]
+fn extreme_counts_that_a_client_wrote_do_not_overflow() {
+    for count in [i32::MIN, i32::MAX] {
+        let mut world = world(&json!({}));
+        world.settle(&CONTROLLERS);
+        let name = world.names::<ReplicaSet>().remove(0);
+        let annotations = json!({"deployment.kubernetes.io/revision": i64::MAX.to_string()});
+        let status = json!({"replicas": count, "availableReplicas": count, "readyReplicas": count});
+        let patch = json!({"metadata": {"annotations": annotations}, "status": status});
+        world.merge(&format!("replicasets.apps/default/{name}"), patch);
+        let status = json!({"replicas": count, "updatedReplicas": !count});
+        world.merge(DEPLOYMENT, json!({ "status": status }));
+        world.reconcile(&Deployments, &key("web"));
+        set_image(&mut world, "web:2");
+        for _ in 0..3 {
+            world.reconcile(&Deployments, &key("web"));
+        }
+        assert_eq!(world.names::<ReplicaSet>().len(), 2);
+    }
+}

@@ -41,7 +41,7 @@ impl JobSync<'_> {
             None if tally.total_succeeded > 0 => active.len(),
             None => usize::try_from(parallelism).unwrap_or_default(),
             Some(completions) => {
-                let remaining = parallelism.min(completions - tally.total_succeeded);
+                let remaining = parallelism.min(completions.saturating_sub(tally.total_succeeded));
                 usize::try_from(remaining).unwrap_or_default()
             }
         };
@@ -231,7 +231,7 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 fn backoff_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
     /// After six doublings the back-off exceeds its maximum.
     const DOUBLINGS_MAX: u32 = 6;
-    let Some(doublings) = u32::try_from(failures - 1).ok() else {
+    let Some(doublings) = u32::try_from(failures.saturating_sub(1)).ok() else {
         return Duration::ZERO;
     };
     let backoff = BACKOFF_INITIAL * 2_u32.pow(doublings.min(DOUBLINGS_MAX));

@@ -114,8 +114,9 @@ impl<'a> Tally<'a> {
         if job_sync.is_indexed() {
             tally.succeeded = tally.completed_indexes.len() as i32;
         }
-        tally.total_succeeded = tally.succeeded + all_uids[SUCCEEDED].len() as i32;
-        tally.total_failed = tally.failed + all_uids[FAILED].len() as i32;
+        let uncounted = |list: usize| all_uids[list].len() as i32;
+        tally.total_succeeded = tally.succeeded.saturating_add(uncounted(SUCCEEDED));
+        tally.total_failed = tally.failed.saturating_add(uncounted(FAILED));
         tally
     }
 
@@ -141,8 +142,11 @@ impl<'a> Tally<'a> {
             indexes.below(job_sync.spec.completions.unwrap_or(i32::MAX))
         };
         Self {
-            succeeded: status.succeeded.unwrap_or_default() + succeeded,
-            failed: status.failed.unwrap_or_default() + failed,
+            succeeded: status
+                .succeeded
+                .unwrap_or_default()
+                .saturating_add(succeeded),
+            failed: status.failed.unwrap_or_default().saturating_add(failed),
             uncounted_uids: [tracked_succeeded, tracked_failed],
             completed_indexes: parse(status.completed_indexes),
             failed_indexes: parse(status.failed_indexes),
@@ -227,7 +231,7 @@ fn ended_pods<'a>(job_sync: &JobSync<'a>) -> Vec<EndedPod<'a>> {
             EndedPod {
                 pod_entry: (key, pod),
                 index,
-                failures: failures_before(pod) + i32::from(is_failure),
+                failures: failures_before(pod).saturating_add(i32::from(is_failure)),
                 verdict,
             }
         })

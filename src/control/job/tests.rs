@@ -562,3 +562,16 @@ fn two_billion_failed_indexes_are_skipped_at_once() {
     let indexes: Vec<i32> = active_by_index(&world).into_keys().collect();
     assert_eq!(indexes, [2_000_000_000]);
 }
+
+#[test]
+fn extreme_counts_that_a_client_wrote_do_not_overflow() {
+    for count in [i32::MIN, i32::MAX] {
+        let mut world = world(json!({"completions": 2}));
+        let uncounted = json!({"succeeded": ["a"], "failed": ["b"]});
+        let counts =
+            json!({"succeeded": count, "failed": count, "uncountedTerminatedPods": uncounted});
+        world.merge(JOB, json!({ "status": counts }));
+        let result = Jobs.reconcile(&world.cache, &key("j"), world.now, &mut world.entropy);
+        assert!(result.is_ok());
+    }
+}
