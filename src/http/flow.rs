@@ -7,6 +7,7 @@
 //! configuration.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub(super) struct FlowControl {
     /// One permit for each byte of [`QUEUED_BYTES_MAX`].
     queued_bytes: Semaphore,
     rejection_counter: IntCounterVec,
+    /// The priority level and the reason of each series that a refused request has added to `rejection_counter`.
+    rejection_series: RefCell<BTreeSet<(String, &'static str)>>,
 }
 
 /// The length of a request's body, stored in the request's extensions.
@@ -78,14 +81,36 @@ impl FlowControl {
             seats: RefCell::default(),
             queued_bytes: Semaphore::new(QUEUED_BYTES_MAX),
             rejection_counter,
+            rejection_series: RefCell::default(),
         })
     }
 
-    /// Loads the FlowSchemas and priority levels from a view.
+    /// Loads the FlowSchemas and priority levels from a view. Removes the metric series of deleted levels.
     pub(super) fn reload(&self, view: &View) {
         let [schemas, levels] = flow::stored_objects(view);
         self.schemas.replace(Schemas::new(&schemas, &levels));
         wake(self.seats.borrow_mut().configure(&levels));
+        self.rejection_series
+            .borrow_mut()
+            .retain(|(level, reason)| {
+                let exists = levels.contains_key(level);
+                if !exists {
+                    // The removal fails only if the series does not exist.
+                    let _ = self
+                        .rejection_counter
+                        .remove_label_values(&[level.as_str(), *reason]);
+                }
+                exists
+            });
+    }
+
+    fn count_rejection(&self, level: &str, reason: &'static str) {
+        self.rejection_counter
+            .with_label_values(&[level, reason])
+            .inc();
+        self.rejection_series
+            .borrow_mut()
+            .insert((level.to_owned(), reason));
     }
 
     /// Classifies a request, and waits until the request has a seat.
@@ -177,12 +202,9 @@ impl Classification {
     }
 
     /// Counts a refused request and returns its error. `reason` is the value of Kubernetes' metric label.
-    fn refuse(&self, reason: &str) -> Status {
+    fn refuse(&self, reason: &'static str) -> Status {
         let Schema { name, level, .. } = &*self.schema;
-        self.flow_control
-            .rejection_counter
-            .with_label_values(&[level.as_str(), reason])
-            .inc();
+        self.flow_control.count_rejection(level, reason);
         let why = format!(
             "too many requests in priority level {level:?} (FlowSchema {name:?}, {reason}): try again later, or raise \
              spec.limited.nominalConcurrencyShares of that level"
@@ -220,5 +242,24 @@ pub(super) fn add_headers<B>(response: &mut ServiceResponse<B>) {
         if let Ok(uid) = HeaderValue::from_maybe_shared(uid.clone()) {
             response.headers_mut().insert(name.clone(), uid);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus::Registry;
+
+    use super::super::metrics::register_flow_rejections;
+    use super::*;
+
+    #[test]
+    fn the_series_of_a_deleted_priority_level_are_removed() {
+        let registry = Registry::new();
+        let flow_control = FlowControl::new(register_flow_rejections(&registry));
+        let series_count = || registry.gather()[0].get_metric().len();
+        flow_control.count_rejection("deleted", "time-out");
+        assert_eq!(series_count(), 2);
+        flow_control.reload(&View::default());
+        assert_eq!(series_count(), 1);
     }
 }
