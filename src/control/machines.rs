@@ -29,8 +29,8 @@ use crate::resource::cache::pods::is_terminated;
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
 pub use ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, MonthLine};
+pub use pending::PendingPods;
 use pending::PendingRequests;
-pub use pending::waits_for_capacity;
 
 const COMPONENT: &str = "machine-controller";
 const WRITER: Writer = Writer {
@@ -150,8 +150,8 @@ pub struct FleetSnapshot<'a> {
     pub cache: &'a Cache,
     /// The machines of all pools.
     pub machines: &'a [Machine],
-    /// The pods without a node.
-    pub pending: &'a BTreeSet<ObjectKey>,
+    /// The pods that wait for capacity.
+    pub pending: &'a PendingPods,
     /// The names of the nodes that vote.
     pub voters: &'a BTreeSet<String>,
     /// The time.
@@ -247,7 +247,7 @@ impl Fleet {
         self.attempts.retain(|id, _| exists(id));
         self.idle_since.retain(|id, _| exists(id));
         self.unready_since.retain(|id, _| exists(id));
-        let mut pending = PendingRequests::of(snapshot.cache, snapshot.pending);
+        let mut pending = PendingRequests::of(snapshot.pending);
         let nodes = snapshot.nodes();
         let exhausted_budget = options.budget.filter(|budget| spent >= *budget);
         for (name, size) in &options.pools {

@@ -18,8 +18,8 @@ use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use crate::actors::metrics::MachineMetrics;
 use crate::actors::protocol::messages::Submit;
 use crate::control::machines::{
-    Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, Power, StartAnswer, delete_node,
-    unready_nodes, waits_for_capacity,
+    Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, PendingPods, Power, StartAnswer,
+    delete_node, unready_nodes,
 };
 use crate::env::clock::Clock;
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus};
@@ -97,7 +97,7 @@ struct UnsentEvents(Vec<Request>);
 struct LeaderState {
     cache: Cache,
     /// Pods that wait for a node with enough free resources.
-    pending: BTreeSet<ObjectKey>,
+    pending: PendingPods,
     /// Decides which machines to start and stop.
     fleet: Fleet,
     ledger: Ledger,
@@ -112,11 +112,7 @@ impl LeaderState {
     fn apply_changes(&mut self, cache: Cache, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.prefix == Pod::PREFIX) {
             let pod = cache.get::<Pod>(&change.key);
-            if pod.is_some_and(|pod| waits_for_capacity(pod)) {
-                self.pending.insert(change.key.clone());
-            } else {
-                self.pending.remove(&change.key);
-            }
+            self.pending.update(&change.key, pod.map(|pod| &**pod));
         }
         self.cache = cache;
     }
@@ -129,7 +125,7 @@ impl LeaderState {
             let pods = self.cache.pod_summaries_on(&key.name, None);
             pods.filter(|(_, pod)| pod.is_active()).count()
         });
-        self.pending.len() + stranded_pods.sum::<usize>()
+        self.pending.count() + stranded_pods.sum::<usize>()
     }
 }
 
@@ -282,7 +278,7 @@ impl MachineKeeper {
         let snapshot = FleetSnapshot {
             cache: &Cache::default(),
             machines,
-            pending: &BTreeSet::new(),
+            pending: &PendingPods::default(),
             voters: &BTreeSet::new(),
             now,
         };
@@ -450,7 +446,7 @@ impl Handler<StartFinished> for MachineKeeper {
         } = finished;
         tracing::info!(machine = machine.name, ?started, "asked for a machine");
         let is_current = leadership == self.leadership;
-        let (no_voters, no_pods) = (BTreeSet::new(), BTreeSet::new());
+        let (no_voters, no_pods) = (BTreeSet::new(), PendingPods::default());
         let empty_cache = Cache::default();
         let mut throwaway_fleet = Fleet::default();
         let (fleet, cache) = match (&mut self.leading, &mut self.leaderless) {
@@ -494,7 +490,7 @@ impl Handler<CacheGrew> for MachineKeeper {
     fn handle(&mut self, CacheGrew { cache, changes, .. }: CacheGrew, _: &mut Self::Context) {
         let leading = self.leading.get_or_insert_with(|| LeaderState {
             cache: Cache::default(),
-            pending: BTreeSet::new(),
+            pending: PendingPods::default(),
             fleet: Fleet::default(),
             ledger: Ledger::default(),
             ledger_written_at: Timestamp::default(),

@@ -3,14 +3,14 @@
 //! The result is an estimate from the sum of the pods' resource requests. The scheduler decides where the pods really
 //! run. If the estimate is too high, the extra machine stays idle and is soon stopped.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::PoolMachine;
+use crate::resource::ObjectKey;
 use crate::resource::cache::pods::{Requests, condition, is_active, node_name, requests};
 use crate::resource::schema::quantity::Quantity;
-use crate::resource::{Cache, ObjectKey};
 
 /// The maximum number of pods on a machine whose node reports no limit: Kubernetes' default.
 const PODS_MAX_DEFAULT: u64 = 110;
@@ -27,7 +27,7 @@ const CAPACITY_PROBLEMS: [&str; 7] = [
 ];
 
 /// Whether a pod has no node, and might be scheduled if there were an additional machine.
-pub fn waits_for_capacity(pod: &Pod) -> bool {
+fn waits_for_capacity(pod: &Pod) -> bool {
     let scheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False");
     let message = scheduled.and_then(|condition| condition.message.as_deref());
     let is_capacity_problem =
@@ -35,14 +35,34 @@ pub fn waits_for_capacity(pod: &Pod) -> bool {
     node_name(pod).is_none() && is_active(pod) && message.is_some_and(is_capacity_problem)
 }
 
+/// The pods that wait for capacity. A pod is read only when it changes, because the leader uses this set on the thread
+/// that runs Raft.
+#[derive(Debug, Default)]
+pub struct PendingPods(BTreeMap<ObjectKey, Requests>);
+
+impl PendingPods {
+    /// Records the new state of a pod. `pod` is `None` if the pod was removed.
+    pub fn update(&mut self, key: &ObjectKey, pod: Option<&Pod>) {
+        let waiting = pod.filter(|pod| waits_for_capacity(pod));
+        if let Some(requested) = waiting.and_then(|pod| requests(pod).ok()) {
+            self.0.insert(key.clone(), requested);
+        } else {
+            self.0.remove(key);
+        }
+    }
+
+    /// The number of pods.
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+}
+
 /// The resource requests of the pods that wait for capacity, one entry per pod.
 pub(super) struct PendingRequests(Vec<Requests>);
 
 impl PendingRequests {
-    pub(super) fn of(cache: &Cache, pending: &BTreeSet<ObjectKey>) -> Self {
-        let pods = pending.iter().filter_map(|key| cache.get::<Pod>(key));
-        let pods = pods.filter(|pod| waits_for_capacity(pod));
-        Self(pods.filter_map(|pod| requests(pod).ok()).collect())
+    pub(super) fn of(pending: &PendingPods) -> Self {
+        Self(pending.0.values().copied().collect())
     }
 
     /// Returns how many more machines of this pool the pods need, at most `limit`. Pods that fit on the pool's machines

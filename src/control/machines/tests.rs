@@ -109,10 +109,10 @@ impl Fixture {
 
     fn reconcile_with(&mut self, has_capacity: bool) -> Vec<String> {
         let (machines, voters) = (self.machines.clone(), self.voters.clone());
-        let pods = self.world.pods().into_iter();
-        let pending =
-            pods.filter(|(_, pod)| crate::resource::cache::pods::node_name(pod).is_none());
-        let pending = pending.map(|(key, _)| key).collect();
+        let mut pending = PendingPods::default();
+        for (key, pod) in self.world.pods() {
+            pending.update(&key, Some(&*pod));
+        }
         let cache = self.world.cache.clone();
         let snapshot = FleetSnapshot {
             cache: &cache,
@@ -507,4 +507,16 @@ fn the_number_of_evictions_does_not_overflow() {
     };
     ledger.add(&MachineOptions::default(), &[], 0, &BTreeSet::new(), now);
     assert_eq!(ledger.evictions, u64::MAX);
+}
+
+#[test]
+fn the_need_for_machines_is_computed_without_reading_pods() {
+    let mut fixture = fixture(&[]);
+    fixture.add_pending_pod("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
+    let (key, pod) = fixture.world.pods().remove(0);
+    let mut pending = PendingPods::default();
+    pending.update(&key, Some(&*pod));
+    assert_eq!(PendingRequests::of(&pending).machines_needed(&[], 5), 1);
+    pending.update(&key, None);
+    assert_eq!(PendingRequests::of(&pending).machines_needed(&[], 5), 0);
 }
