@@ -27,6 +27,7 @@
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
 //!
 //! Other files check whether an object is valid for its kind, and limit what all requests together may use.
+//! `deploy/README.md` lists the limits for users, in "How large and how many may objects be?".
 
 use std::cell::Cell;
 use std::fmt;
