@@ -146,12 +146,15 @@ def repeated_resources_of_a_server(attacker):
 
 
 def watches_of_old_schemas(attacker):
-    """Opens a watch after each change of a definition. Each watch keeps the large schema that it started with."""
+    """Opens a watch after each change of a definition. Each watch keeps its large schema until it ends."""
     attacker.must("POST", DEFINITIONS, definition(spec=ANYTHING | {"enum": [[{"": 0}] * 1_000] * 24}))
     for number in range(70):
         attacker.must("PATCH", DEFINITIONS + "/things0.a.test", {"metadata": {"labels": {"a": f"{number}"}}}, MERGE_PATCH)
         threading.Thread(target=attacker.ask, args=("GET", things() + "?watch=true"), daemon=True).start()
         time.sleep(0.05)
+    attacker.must("POST", DEFINITIONS, definition(1))
+    time.sleep(2)
+    attacker.must("GET", things(1))
 
 
 def custom_kind_named_service(attacker):

@@ -85,6 +85,13 @@ def many_slices_of_many_ports(attacker):
     time.sleep(3)
 
 
+def slices_with_the_most_ports(attacker):
+    """A Service with 1,024 ports gets 300 EndpointSlices that have all these ports."""
+    attacker.repeat(lambda n: attacker.must("POST", SLICES, endpoint_slice(f"s{n}", "web", 1024, [n])), 300, threads=2, seconds=12)
+    attacker.must("POST", SERVICES, {"metadata": {"name": "web"}, "spec": {"ports": ports(1024)}})
+    time.sleep(3)
+
+
 def many_services_with_many_backends(attacker):
     """Small Services whose 1,000 external addresses each lead to 199 endpoints."""
     def create(n):

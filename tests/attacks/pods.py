@@ -205,3 +205,14 @@ def changing_config_map(attacker):
     spec = pod_spec(nodeName=real_node(attacker), volumes=[*volumes, MISSING])
     attacker.repeat(lambda number: attacker.must("POST", PODS, named(f"p{number}", spec=spec)), 100)
     attacker.repeat(lambda number: attacker.ask("PUT", f"{maps}/m", named("m", data=data | {"b": str(number)})), 2_000, 2, 8)
+
+
+def ephemeral_containers_in_all_pods(attacker):
+    """Fills a node with small pods, and then gives each pod the most ephemeral containers."""
+    spec = pod_spec(nodeName=real_node(attacker), volumes=[MISSING])
+    attacker.repeat(lambda n: attacker.must("POST", PODS, named(f"p{n}", spec=spec)), 100)
+    added = {"spec": {"ephemeralContainers": [{"name": f"e{number}", "image": "i"} for number in range(256)]}}
+    attacker.repeat(lambda n: attacker.must("PATCH", f"{PODS}/p{n}/ephemeralcontainers", added, MERGE_PATCH), 100, threads=2, seconds=10)
+    time.sleep(5)
+    count = sum(len(pod["status"].get("ephemeralContainerStatuses", [])) for pod in attacker.must("GET", PODS)["items"])
+    assert count <= 32 * 110, f"the node has taken {count} ephemeral containers"

@@ -160,3 +160,14 @@ def extreme_values(attacker):
         set_status(attacker, f"/api/v1/nodes/{name}", conditions=[ready | {"status": "Unknown"}])
         attacker.must("POST", PODS, {"metadata": {"name": f"on-{name}"}, "spec": pod_spec(nodeName=name, tolerations=[{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": INT64_MAX}])})
     time.sleep(2)
+
+
+def selector_with_revision_label(attacker):
+    """A DaemonSet and a StatefulSet select by the label that differs for each of their revisions."""
+    for kind in ["daemonsets", "statefulsets"]:
+        selecting = workload(kind)
+        selecting["spec"]["selector"]["matchLabels"]["controller-revision-hash"] = "x"
+        attacker.ask("POST", f"{APPS}/{kind}", selecting)
+    time.sleep(5)
+    count = len(attacker.must("GET", f"{APPS}/controllerrevisions")["items"])
+    assert count <= 2, f"{count} revisions"
