@@ -293,7 +293,8 @@ impl Agent {
             state.on_maps_changed(&changed, &self.maps);
         }
         let mut new_uids = Vec::new();
-        for wanted in desired.upsert {
+        let mut free_containers = self.containers_max().saturating_sub(self.container_count());
+        for mut wanted in desired.upsert {
             let Some(pod) = pod_ref(&wanted.pod) else {
                 continue;
             };
@@ -321,6 +322,7 @@ impl Agent {
             {
                 state.extend_lease(lease.until);
             }
+            state.admit_ephemeral(&mut wanted, &mut free_containers);
             state.set_desired(wanted, &self.maps);
             if self.has_inventory {
                 state.restore_from_status(now, wall);
@@ -329,16 +331,25 @@ impl Agent {
         self.reject_excess_pods(&new_uids);
     }
 
+    /// The maximum number of containers in all active pods.
+    fn containers_max(&self) -> u64 {
+        let for_all_pods = self.node.pods_max.saturating_mul(CONTAINERS_PER_POD);
+        for_all_pods.max(NODE_CONTAINERS_MIN)
+    }
+
+    /// The number of containers in all active pods.
+    fn container_count(&self) -> u64 {
+        let active = self.pods.values().filter(|pod| pod.is_active());
+        active.map(PodState::container_count).sum()
+    }
+
     /// Rejects the newest pods if the node has more pods or containers than its limits allow. The scheduler respects
     /// the limit of pods, but a user may write `nodeName` into a pod directly.
     fn reject_excess_pods(&mut self, new_uids: &[Uid]) {
         let pods_max = self.node.pods_max;
-        let containers_max = pods_max
-            .saturating_mul(CONTAINERS_PER_POD)
-            .max(NODE_CONTAINERS_MIN);
-        let active = self.pods.values().filter(|pod| pod.is_active());
-        let mut pods = active.clone().count() as u64;
-        let mut containers: u64 = active.map(PodState::container_count).sum();
+        let containers_max = self.containers_max();
+        let mut pods = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
+        let mut containers = self.container_count();
         for uid in new_uids.iter().rev() {
             let Some(pod) = self.pods.get_mut(uid).filter(|pod| pod.is_active()) else {
                 continue;
@@ -483,6 +494,16 @@ impl Agent {
     }
 }
 
+#[cfg(test)]
+impl Agent {
+    /// Changes a pod's start time without any input. The next status that is built shows the new time.
+    pub(super) fn set_start_time(&mut self, uid: &str, time: Timestamp) {
+        if let Some(state) = self.pods.get_mut(uid) {
+            state.started_at = time;
+        }
+    }
+}
+
 /// Reports a pod's status if it has changed since the last report.
 fn report_status(
     state: &mut PodState,
@@ -493,7 +514,7 @@ fn report_status(
     let Some(assignment) = &state.desired else {
         return;
     };
-    if !state.is_state_known() {
+    if !state.is_state_known() || (state.is_report_final && state.reported.is_some()) {
         return;
     }
     let status = status::status(state, assignment, node, wall);
@@ -503,6 +524,7 @@ fn report_status(
         status,
         gone: state.gone && state.is_deleted(),
     };
+    state.is_report_final = state.has_settled();
     if state.reported.as_ref() == Some(&report) {
         return;
     }

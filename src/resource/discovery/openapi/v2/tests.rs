@@ -117,3 +117,10 @@ fn removing_descriptions_keeps_a_field_with_that_name() {
     let properties = json!({"description": text, "list": {"items": text}});
     assert_eq!(schema, json!({ "properties": properties }));
 }
+
+#[test]
+fn a_protobuf_document_says_how_many_parts_are_left_out() {
+    let document = |n: usize| json!({"paths": {format!("/{n}"): {}}});
+    let body = to_protobuf(parts::from_documents((0..5).map(document)), 1);
+    assert!(body.ends_with(b"left out: 4."));
+}
