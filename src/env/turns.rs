@@ -3,8 +3,11 @@
 //!
 //! tokio runs ready tasks in the order in which they became ready, so Raft could wait behind thousands of requests.
 //! Therefore clients run in rounds. When they have used up a round's [`TIME_SLICE`], they wait until all other ready
-//! tasks have run. Then they continue in the order of their arrival. In the simulator computing takes no time, so
-//! clients never wait.
+//! tasks have run. In the simulator computing takes no time, so clients never wait.
+//!
+//! Waiting clients form groups, by their owner (an address or a user) and by how long their polls take. Each round
+//! begins with another group. So a client does not wait for all connections of another owner, or for all slow
+//! connections of its own. The clients of one group continue in the order of their arrival.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,6 +24,15 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 /// How many waiting clients are woken at once. If all clients were woken, each message between actors would wait until
 /// thousands of watchers had been polled. Raft needs several messages for one heartbeat.
 const WAKE_BATCH_MAX: usize = 32;
+/// A client is slow if its polls take this long on average. 4,096 faster polls take less than a second.
+const SLOW_POLL_MIN: Duration = Duration::from_micros(200);
+/// A client is very slow if its polls take this long on average.
+const VERY_SLOW_POLL_MIN: Duration = Duration::from_micros(500);
+/// The average with which a new client starts. It is between the two limits, so new clients do not delay the clients
+/// that are known to be fast, and do not wait for those that are known to be very slow.
+const NEW_CLIENT_POLL: Duration = Duration::from_micros(400);
+/// About how many recent polls decide a client's average.
+const AVERAGED_POLLS: u32 = 16;
 
 /// Shared by all clients of a node. Cheap to clone.
 #[derive(Clone)]
@@ -29,22 +41,47 @@ pub struct Turns {
     round: Rc<RefCell<Round>>,
 }
 
+/// Clients that wait in one queue.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    owner: Rc<str>,
+    /// 0 for fast clients, 1 for slow clients, 2 for very slow clients.
+    slowness: u8,
+}
+
+/// A client's group and its ticket. Tickets are numbered from 1, in the order of arrival.
+type Place = (Group, u64);
+
+/// A client that waits.
+struct Waiter {
+    waker: Waker,
+    /// Whether a round has woken the client. A client that is woken by its socket must not overtake others.
+    is_called: bool,
+}
+
 /// Invariant: while a client waits, a task that begins the next round is in the thread's queue.
 #[derive(Default)]
 struct Round {
     /// How long clients have run in this round.
     time_used: Duration,
-    /// The last ticket that was issued. A ticket is a client's number in the queue.
+    /// The last ticket that was issued.
     last_ticket: u64,
-    /// The clients that wait for the next round, by ticket.
-    waiting: BTreeMap<u64, Waker>,
+    /// The clients that wait for the next round.
+    waiting: BTreeMap<Place, Waiter>,
+    /// The group with which this round began.
+    first_group: Group,
+    /// Where the next round begins: after `first_group`, or at the start of the last other group that ran.
+    next_start: Place,
 }
 
 /// One client's access to the thread.
 pub struct Turn {
     turns: Turns,
+    owner: Rc<str>,
+    /// How long the client's recent polls took on average.
+    average_poll: Duration,
     /// This client's key in `Round::waiting`; `None` if the client is not waiting.
-    ticket: Option<u64>,
+    place: Option<Place>,
 }
 
 impl Turns {
@@ -54,11 +91,18 @@ impl Turns {
         Self { clock, round }
     }
 
-    /// Registers a client.
+    /// Registers a client that has no owner.
     pub fn enter(&self) -> Turn {
+        self.enter_as("")
+    }
+
+    /// Registers a client of an owner, such as an address or a user.
+    pub fn enter_as(&self, owner: &str) -> Turn {
         Turn {
             turns: self.clone(),
-            ticket: None,
+            owner: owner.into(),
+            average_poll: NEW_CLIENT_POLL,
+            place: None,
         }
     }
 
@@ -69,18 +113,36 @@ impl Turns {
     }
 
     fn begin_next_round(&self) {
-        let mut round = self.round.borrow_mut();
+        let round = &mut *self.round.borrow_mut();
         round.time_used = Duration::ZERO;
-        let next = round.waiting.values().take(WAKE_BATCH_MAX);
-        next.for_each(Waker::wake_by_ref);
-        if !round.waiting.is_empty() {
-            // Clients that get no time in this round wait for the following round.
-            self.schedule_next_round();
+        let later = round.waiting.range(round.next_start.clone()..);
+        let earlier = round.waiting.range(..round.next_start.clone());
+        let next = later.chain(earlier).take(WAKE_BATCH_MAX);
+        let places: Vec<Place> = next.map(|(place, _)| place.clone()).collect();
+        let Some((group, _)) = places.first() else {
+            return;
+        };
+        round.first_group = group.clone();
+        round.next_start = (group.clone(), u64::MAX);
+        for place in &places {
+            if let Some(waiter) = round.waiting.get_mut(place) {
+                waiter.is_called = true;
+                waiter.waker.wake_by_ref();
+            }
         }
+        // Clients that get no time in this round wait for the following round.
+        self.schedule_next_round();
     }
 }
 
 impl Turn {
+    /// Sets how long the client's polls will probably take.
+    #[must_use]
+    pub fn expecting(mut self, poll_time: Duration) -> Self {
+        self.average_poll = poll_time;
+        self
+    }
+
     /// Runs a client's work, pausing it whenever the clients' time is used up.
     pub async fn take<F: Future>(mut self, work: F) -> F::Output {
         let mut work = pin!(work);
@@ -99,37 +161,57 @@ impl Turn {
         let clock = &self.turns.clock;
         let started_at = clock.now();
         let polled = work(cx);
-        self.turns.round.borrow_mut().time_used += clock.now().saturating_sub(started_at);
+        let took = clock.now().saturating_sub(started_at);
+        self.turns.round.borrow_mut().time_used += took;
+        self.average_poll = (self.average_poll * (AVERAGED_POLLS - 1) + took) / AVERAGED_POLLS;
         polled
     }
 
     /// Returns whether the client must wait. Adds the client to the queue if it must wait, and removes it otherwise.
     fn must_wait(&mut self, waker: &Waker) -> bool {
-        let mut round = self.turns.round.borrow_mut();
-        // A new client must not overtake those that wait.
-        let would_overtake = self.ticket.is_none() && !round.waiting.is_empty();
-        if round.time_used < TIME_SLICE && !would_overtake {
-            if let Some(ticket) = self.ticket.take() {
-                round.waiting.remove(&ticket);
+        let round = &mut *self.turns.round.borrow_mut();
+        let is_next = match &self.place {
+            Some(place) => round.waiting.get(place).is_some_and(|own| own.is_called),
+            // A new client must not overtake those that wait.
+            None => round.waiting.is_empty(),
+        };
+        if is_next && round.time_used < TIME_SLICE {
+            if let Some(place) = self.place.take() {
+                round.waiting.remove(&place);
+                if place.0 != round.first_group {
+                    round.next_start = (place.0, 0);
+                }
             }
             return false;
         }
         if round.waiting.is_empty() {
             self.turns.schedule_next_round();
         }
-        let ticket = *self.ticket.get_or_insert_with(|| {
+        let place = self.place.take().unwrap_or_else(|| {
             round.last_ticket += 1;
-            round.last_ticket
+            (self.group(), round.last_ticket)
         });
-        round.waiting.insert(ticket, waker.clone());
+        let (waker, is_called) = (waker.clone(), false);
+        round
+            .waiting
+            .insert(place.clone(), Waiter { waker, is_called });
+        self.place = Some(place);
         true
+    }
+
+    fn group(&self) -> Group {
+        let reaches = |limit: Duration| u8::from(self.average_poll >= limit);
+        Group {
+            owner: self.owner.clone(),
+            slowness: reaches(SLOW_POLL_MIN) + reaches(VERY_SLOW_POLL_MIN),
+        }
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            self.turns.round.borrow_mut().waiting.remove(&ticket);
+        if let Some(place) = &self.place {
+            self.turns.round.borrow_mut().waiting.remove(place);
         }
     }
 }
@@ -182,7 +264,8 @@ mod tests {
                 }
                 Poll::Ready(())
             };
-            tokio::task::spawn_local(turns.enter().take(poll_fn(work)))
+            let turn = turns.enter().expecting(WORK_PER_POLL);
+            tokio::task::spawn_local(turn.take(poll_fn(work)))
         };
         let clients: Vec<_> = (0..CLIENTS).map(client).collect();
         for result in join_all(clients).await {
@@ -215,6 +298,53 @@ mod tests {
             result.unwrap();
         }
         other_task.abort();
+    }
+
+    /// A clock that only the test advances.
+    #[derive(Default)]
+    struct ManualClock(Cell<Duration>);
+
+    impl Clock for ManualClock {
+        fn now(&self) -> Duration {
+            self.0.get()
+        }
+
+        fn wall(&self) -> jiff::Timestamp {
+            jiff::Timestamp::UNIX_EPOCH
+        }
+
+        fn since_boot(&self) -> Duration {
+            self.now()
+        }
+    }
+
+    /// Lets 1,000 new clients of the owner "a" wait with slow work. Then lets a client of `owner` wait, which has made
+    /// `fast_polls` polls before. Returns how long that client waited, by the test's clock.
+    async fn wait_behind_slow_clients(owner: &str, fast_polls: u32) -> Duration {
+        let clock = Rc::new(ManualClock::default());
+        let turns = Turns::new(clock.clone());
+        let mut turn = turns.enter_as(owner);
+        for _ in 0..fast_polls {
+            let mut cx = Context::from_waker(Waker::noop());
+            assert!(turn.poll(&mut cx, |_| Poll::Ready(())).is_ready());
+        }
+        for _ in 0..1_000 {
+            let clock = clock.clone();
+            let work = async move { clock.0.set(clock.now() + WORK_PER_POLL) };
+            tokio::task::spawn_local(turns.enter_as("a").take(work));
+        }
+        let client = tokio::task::spawn_local(turn.take(async move { clock.now() }));
+        client.await.unwrap()
+    }
+
+    #[actix::test]
+    async fn a_client_does_not_wait_for_all_clients_of_another_owner() {
+        assert!(wait_behind_slow_clients("b", 0).await <= 3 * TIME_SLICE);
+    }
+
+    #[actix::test]
+    async fn a_fast_client_does_not_wait_for_all_new_clients_of_its_owner() {
+        assert!(wait_behind_slow_clients("a", AVERAGED_POLLS).await <= 3 * TIME_SLICE);
     }
 
     #[actix::test]

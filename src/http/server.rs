@@ -91,8 +91,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
                     let (slot, abort_registration) = connections.add(peer.address.ip());
-                    let (application, turn) = (application.clone(), turns.enter());
                     let address = peer.address;
+                    let (application, turn) = (application.clone(), turns.enter_as(&address.ip().to_string()));
                     let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.enter(address.ip(), abort_registration.handle()));
                     let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
                     tasks.spawn_local(async move {

@@ -412,11 +412,15 @@ impl Handler<Submit> for StoreService {
     type Result = LocalBoxFuture<'static, Vec<Result<Reply, Status>>>;
 
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
-        Box::pin(
-            self.turns
-                .enter()
-                .take(self.leader_client().submit(requests)),
-        )
+        let (turns, client) = (self.turns.clone(), self.leader_client());
+        Box::pin(async move {
+            // The estimate reads the request and the state, so it needs a turn too.
+            let estimate = async { client.planning_time_here(&requests) };
+            let user = requests.first().map_or("", |request| request.user.as_str());
+            let planning_time = turns.enter_as(user).take(estimate).await;
+            let turn = turns.enter_as(user).expecting(planning_time);
+            turn.take(client.submit(requests)).await
+        })
     }
 }
 
@@ -424,11 +428,8 @@ impl Handler<GetWebhookCalls> for StoreService {
     type Result = LocalBoxFuture<'static, Result<(Vec<Question>, View), Status>>;
 
     fn handle(&mut self, consult: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
-        Box::pin(
-            self.turns
-                .enter()
-                .take(self.leader_client().consult(consult)),
-        )
+        let turn = self.turns.enter_as(&consult.0.user);
+        Box::pin(turn.take(self.leader_client().consult(consult)))
     }
 }
 

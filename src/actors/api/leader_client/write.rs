@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
@@ -27,6 +28,8 @@ use crate::store::{Outcome, Revision, View};
 /// conflicts. The cluster as a whole still makes progress, because each conflict means that a competing write
 /// succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
+/// About how long planning takes for each byte that it reads: 1 ms for [`LONG_BYTES_MIN`] bytes.
+const PLANNING_TIME_PER_BYTE: Duration = Duration::from_nanos(30);
 
 /// Which node may commit a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +81,18 @@ impl LeaderClient {
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
         self.write(requests.into(), Committer::AnyLeader).await
+    }
+
+    /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so it
+    /// counts only with the part that its transaction may cost here.
+    pub(in crate::actors) fn planning_time_here(&self, requests: &[Request]) -> Duration {
+        let cluster_view = self.cluster_view.borrow();
+        let first = cluster_view.as_ref().zip(requests.first());
+        let bytes = match first.map_or(0, |(state, request)| work_bytes(&state.view, request)) {
+            LONG_BYTES_MIN.. => LONG_BYTES_MIN / 4,
+            bytes => bytes,
+        };
+        PLANNING_TIME_PER_BYTE * bytes as u32
     }
 
     /// Plans and commits the writes of the leader's own actors. The reply is `NotLeader` for a write that this node
