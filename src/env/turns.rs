@@ -18,6 +18,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::clock::Clock;
+use super::workers::with_owner;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
 const TIME_SLICE: Duration = Duration::from_millis(10);
@@ -160,7 +161,7 @@ impl Turn {
         }
         let clock = &self.turns.clock;
         let started_at = clock.now();
-        let polled = work(cx);
+        let polled = with_owner(&self.owner, || work(cx));
         let took = clock.now().saturating_sub(started_at);
         self.turns.round.borrow_mut().time_used += took;
         self.average_poll = (self.average_poll * (AVERAGED_POLLS - 1) + took) / AVERAGED_POLLS;

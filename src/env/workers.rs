@@ -4,12 +4,17 @@
 //! All actors of a node share one thread with Raft's heartbeats. A long computation on that thread would delay other
 //! clients and cause an election. Short computations stay on that thread, because moving them costs more than it saves.
 //! If a computation panics, on any thread, the panic is logged and only that computation ends.
+//!
+//! A computation does not wait for all earlier ones: `queue.rs` has the order.
 
-use std::any::Any;
-use std::cell::Cell;
+mod queue;
+
+use std::any::{Any, TypeId};
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -18,6 +23,7 @@ use std::thread;
 use tokio::sync::oneshot;
 
 use crate::resource::Status;
+use queue::{JobKind, JobQueue};
 
 /// Computations on at least this many bytes run on another thread. A computation of this size takes about 1 ms, which
 /// is about 100 times the cost of passing it to another thread.
@@ -46,11 +52,38 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Runs computations. Clones share the threads. The threads are started up front, because creating one later may fail.
 #[derive(Clone, Debug, Default)]
-pub struct WorkerThreads(Option<Arc<Sender<Job>>>);
+pub struct WorkerThreads(Option<Arc<Pool>>);
+
+/// The threads end when this value is dropped. Invariant: `wakeups` gets one message for each job in `queue`.
+#[derive(Debug)]
+struct Pool {
+    queue: Arc<Mutex<JobQueue>>,
+    wakeups: Sender<()>,
+}
+
+impl Pool {
+    fn add(&self, kind: JobKind, job: Job) {
+        let owner = OWNER.with_borrow(|owner| owner.as_deref().unwrap_or_default().to_owned());
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.push(kind, owner, job);
+        drop(queue);
+        self.wakeups.send(()).expect("the threads never end");
+    }
+}
 
 thread_local! {
     /// Whether this thread is inside `catch_panic`.
     static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
+    /// For whom this thread works now. See `with_owner`.
+    static OWNER: RefCell<Option<Rc<str>>> = const { RefCell::new(None) };
+}
+
+/// Calls `work`. The computations that it passes to other threads belong to `owner`, such as an address or a user.
+pub(super) fn with_owner<T>(owner: &Rc<str>, work: impl FnOnce() -> T) -> T {
+    let previous = OWNER.replace(Some(owner.clone()));
+    let result = work();
+    OWNER.set(previous);
+    result
 }
 
 /// Makes every panic end the process, except in [`catch_panic`]. Without this, tokio would only end the task that panicked,
@@ -112,12 +145,12 @@ impl WorkerThreads {
     }
 
     /// Runs a computation. `bytes` is roughly the size of its input, and decides whether it runs on another thread.
-    pub async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
         bytes: usize,
-        job: impl FnOnce() -> T + Send + 'static,
+        job: F,
     ) -> Result<T, Panicked> {
-        let Some(jobs) = self.0.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
+        let Some(pool) = self.0.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
             return catch_panic(job);
         };
         let (result_sender, result) = oneshot::channel();
@@ -127,47 +160,55 @@ impl WorkerThreads {
                 drop(result_sender.send(catch_panic(job)));
             }
         };
-        let sent = jobs.send(Box::new(job));
-        sent.expect("the threads never end");
+        pool.add(JobKind::new(TypeId::of::<F>(), bytes), Box::new(job));
         // In a build with debug assertions a panic ends the thread, and the process with it.
         result.await.unwrap_or(Err(Panicked))
     }
 
     /// Drops a value that may be large, on one of the pool's threads if it has any.
     pub fn discard<T: Send + 'static>(&self, value: T) {
-        if let Some(jobs) = &self.0 {
-            let sent = jobs.send(Box::new(move || drop(value)));
-            sent.expect("the threads never end");
+        if let Some(pool) = &self.0 {
+            let kind = JobKind::new(TypeId::of::<T>(), LONG_BYTES_MIN);
+            pool.add(kind, Box::new(move || drop(value)));
         }
     }
 }
 
-/// Starts the threads, and returns the sender for their job queue.
-fn start_threads() -> Sender<Job> {
-    let (jobs, queue) = channel();
-    let queue = Arc::new(Mutex::new(queue));
+/// Starts the threads of a new pool.
+fn start_threads() -> Pool {
+    let (wakeups, receiver) = channel();
+    let receiver = Arc::new(Mutex::new(receiver));
+    let queue = Arc::new(Mutex::new(JobQueue::default()));
     let processors = thread::available_parallelism().map_or(1, usize::from);
     for number in 1..=processors.saturating_sub(1).clamp(THREADS_MIN, THREADS_MAX) {
-        let queue = queue.clone();
+        let (receiver, queue) = (receiver.clone(), queue.clone());
         let thread = thread::Builder::new()
             .name(format!("worker-{number}"))
             .stack_size(STACK_BYTES);
         thread
-            .spawn(move || run_jobs(&queue))
+            .spawn(move || run_jobs(&receiver, &queue))
             .expect("the system lets a process have a few threads");
     }
-    jobs
+    Pool { queue, wakeups }
 }
 
 /// Runs jobs from the queue, one after the other.
-fn run_jobs(queue: &Mutex<Receiver<Job>>) {
+fn run_jobs(wakeups: &Mutex<Receiver<()>>, queue: &Mutex<JobQueue>) {
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         tracing::debug!(%error, "cannot lower the priority of a worker thread");
     }
     loop {
-        let job = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok(job) = job else { return };
-        job();
+        let wakeup = wakeups
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .recv();
+        if wakeup.is_err() {
+            return;
+        }
+        let job = queue.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        if let Some(job) = job {
+            job();
+        }
     }
 }
 
@@ -195,6 +236,40 @@ mod tests {
             no_threads.run(LONG_BYTES_MIN, thread_id).await,
             Ok(test_thread)
         );
+    }
+
+    #[test]
+    fn a_job_does_not_wait_for_all_jobs_of_another_owner_or_size() {
+        // The pool has no threads, so the test runs the jobs.
+        let (wakeups, _receiver) = channel();
+        let queue = Arc::new(Mutex::new(JobQueue::default()));
+        let pool = Pool {
+            queue: queue.clone(),
+            wakeups,
+        };
+        let workers = WorkerThreads(Some(Arc::new(pool)));
+        let (done, order) = channel();
+        let start = |name: &'static str, owner: &str, bytes: usize| {
+            let done = done.clone();
+            let mut result = Box::pin(workers.run(bytes, move || done.send(name).unwrap()));
+            let mut cx = Context::from_waker(std::task::Waker::noop());
+            let polled = with_owner(&Rc::from(owner), || result.as_mut().poll(&mut cx));
+            assert!(polled.is_pending());
+            result
+        };
+        let _results = [
+            start("a1", "a", 1 << 20),
+            start("a2", "a", 1 << 20),
+            start("a3", "a", 1 << 20),
+            start("b", "b", 1 << 20),
+            start("short", "a", LONG_BYTES_MIN),
+        ];
+        let jobs = std::iter::from_fn(|| queue.lock().unwrap().pop());
+        for job in jobs {
+            job();
+        }
+        let order: Vec<_> = order.try_iter().collect();
+        assert_eq!(order, ["a1", "short", "b", "a2", "a3"]);
     }
 
     #[test]
