@@ -118,6 +118,8 @@ fn event_bytes(event: &Event) -> u64 {
 pub struct StoreService {
     proposal_ids: ProposalIds,
     workers: WorkerThreads,
+    /// Plans the large writes of Kagero's own components, so that they do not wait behind clients' requests.
+    internal_workers: WorkerThreads,
     cluster_view: watch::Sender<Option<ClusterView>>,
     watchers: Vec<Watcher>,
     /// The total size of all changes since the node started, in bytes.
@@ -159,6 +161,7 @@ impl StoreService {
         Self {
             proposal_ids: ProposalIds::new(id),
             workers: env.workers.clone(),
+            internal_workers: env.workers.separate_pool(),
             cluster_view,
             watchers: Vec::new(),
             total_change_bytes: 0,
@@ -240,6 +243,15 @@ impl StoreService {
             history_lock: self.history_lock.clone(),
             history_queue: self.history_queue.clone(),
         }
+    }
+
+    /// Like [`Self::leader_client`], with the threads that plan this request.
+    fn leader_client_for(&self, request: Option<&Request>) -> LeaderClient {
+        let mut client = self.leader_client();
+        if request.is_some_and(Request::is_internal) {
+            client.workers = self.internal_workers.clone();
+        }
+        client
     }
 
     /// Registers a watcher for all future changes under `prefix`. Returns the current revision and the watcher's
@@ -412,7 +424,7 @@ impl Handler<Submit> for StoreService {
     type Result = LocalBoxFuture<'static, Vec<Result<Reply, Status>>>;
 
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
-        let (turns, client) = (self.turns.clone(), self.leader_client());
+        let (turns, client) = (self.turns.clone(), self.leader_client_for(requests.first()));
         Box::pin(async move {
             // The estimate reads the request and the state, so it needs a turn too.
             let estimate = async { client.planning_time_here(&requests) };
@@ -429,7 +441,8 @@ impl Handler<GetWebhookCalls> for StoreService {
 
     fn handle(&mut self, consult: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         let turn = self.turns.enter_as(&consult.0.user);
-        Box::pin(turn.take(self.leader_client().consult(consult)))
+        let client = self.leader_client_for(Some(&*consult.0));
+        Box::pin(turn.take(client.consult(consult)))
     }
 }
 
@@ -441,7 +454,8 @@ impl Handler<SubmitIfLeading> for StoreService {
         SubmitIfLeading(requests): SubmitIfLeading,
         _: &mut Self::Context,
     ) -> Self::Result {
-        Box::pin(self.leader_client().submit_if_leading(requests))
+        let client = self.leader_client_for(requests.first());
+        Box::pin(client.submit_if_leading(requests))
     }
 }
 
