@@ -48,7 +48,7 @@ mod patch;
 mod pod_range;
 mod policies;
 mod priority;
-mod read_by_all;
+pub mod read_by_all;
 mod registration;
 mod related;
 mod resize;

@@ -27,9 +27,11 @@ use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::{PodSecurity, Status};
 use crate::store::{Event, Revision, View};
 use commit::ProposalIds;
+use prefix_locks::PrefixLocks;
 
 pub mod commit;
 mod consult;
+pub mod prefix_locks;
 mod write;
 
 /// A write succeeds or fails within this time.
@@ -48,6 +50,7 @@ const RETRY_DELAY_MS: u64 = 50;
 pub(super) struct LeaderClient {
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
     pub(super) proposal_ids: ProposalIds,
+    pub(super) prefix_locks: PrefixLocks,
     pub(super) workers: WorkerThreads,
     pub(super) peer: Addr<RaftPeer>,
     pub(super) rpc_client: Addr<RpcClient>,

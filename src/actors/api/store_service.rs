@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
+use super::leader_client::prefix_locks::PrefixLocks;
 use crate::actors::membership::removed::is_removed;
 use crate::actors::periodic::every;
 use crate::actors::protocol::client::RpcClient;
@@ -117,6 +118,7 @@ fn event_bytes(event: &Event) -> u64 {
 /// holds a replica.
 pub struct StoreService {
     proposal_ids: ProposalIds,
+    prefix_locks: PrefixLocks,
     workers: WorkerThreads,
     /// Plans the large writes of Kagero's own components, so that they do not wait behind clients' requests.
     internal_workers: WorkerThreads,
@@ -160,6 +162,7 @@ impl StoreService {
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         Self {
             proposal_ids: ProposalIds::new(id),
+            prefix_locks: PrefixLocks::default(),
             workers: env.workers.clone(),
             internal_workers: env.workers.separate_pool(),
             cluster_view,
@@ -231,6 +234,7 @@ impl StoreService {
         LeaderClient {
             cluster_view: self.cluster_view.subscribe(),
             proposal_ids: self.proposal_ids.clone(),
+            prefix_locks: self.prefix_locks.clone(),
             workers: self.workers.clone(),
             peer: self.peer.clone(),
             rpc_client: self.rpc_client.clone(),

@@ -10,7 +10,9 @@ use serde_json::Value;
 
 use super::Context;
 use crate::resource::custom;
+use crate::resource::kinds::registry::{self, Row};
 use crate::resource::rbac;
+use crate::resource::request::{Request, Verb};
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
 
@@ -67,9 +69,9 @@ const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
 /// objects fit.
 const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
 
-/// The limits for the request's kind: the number of objects, and their total size in bytes.
-fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
-    match ctx.kind.built_in_kind() {
+/// The limits for a kind: the number of objects, and their total size in bytes.
+fn limits(kind: &Row<'_>) -> Option<(usize, usize)> {
+    match kind.built_in_kind() {
         "APIService" => Some((API_SERVICES_MAX, API_SERVICES_BYTES_MAX)),
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
@@ -80,18 +82,31 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
             Some((READ_BY_NODES_OBJECTS_MAX, READ_BY_NODES_BYTES_MAX))
         }
         "IngressClass" | "PriorityClass" | "StorageClass" => Some((CLASSES_MAX, CLASSES_BYTES_MAX)),
-        "ClusterRole" | "ClusterRoleBinding" if ctx.kind.group == rbac::GROUP => {
+        "ClusterRole" | "ClusterRoleBinding" if kind.group == rbac::GROUP => {
             Some((usize::MAX, CLUSTER_RBAC_BYTES_MAX))
         }
-        "Role" | "RoleBinding" if ctx.kind.group == rbac::GROUP => {
+        "Role" | "RoleBinding" if kind.group == rbac::GROUP => {
             Some((usize::MAX, NAMESPACE_RBAC_BYTES_MAX))
         }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
-        _ => {
-            (ctx.kind.group == ADMISSION_GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX))
-        }
+        _ => (kind.group == ADMISSION_GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }
+}
+
+/// The key prefix of the objects whose limits a request may exceed, if there are such limits. Requests with the same
+/// prefix must be planned one after the other. Otherwise each is checked against a state without the others.
+pub fn limited_prefix(request: &Request) -> Option<String> {
+    let may_grow = matches!(
+        request.verb,
+        Verb::Create(_) | Verb::Update(_) | Verb::Patch(..)
+    );
+    if !may_grow || request.options.dry_run || request.is_internal() {
+        return None;
+    }
+    let resource = &request.resource;
+    let kind = registry::find(&resource.group, &resource.version, &resource.plural)?;
+    limits(kind).map(|_| kind.key_prefix(request.namespace.as_deref()))
 }
 
 /// Adds an error if storing the object would exceed the limit on the number or total size of its kind.
@@ -101,7 +116,8 @@ pub(super) fn check(
     before: Option<&Value>,
     causes: &mut Causes,
 ) {
-    let Some((count_max, bytes_max)) = limits(ctx).filter(|_| !ctx.request.is_internal()) else {
+    let Some((count_max, bytes_max)) = limits(ctx.kind).filter(|_| !ctx.request.is_internal())
+    else {
         return;
     };
     let bytes = |object: &Value| object.to_string().len();

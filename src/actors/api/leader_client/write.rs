@@ -20,6 +20,7 @@ use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, 
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::env::workers::{LONG_BYTES_MIN, catch_panic};
 use crate::raft::{Rejected, Term};
+use crate::resource::plan::read_by_all::limited_prefix;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, charged_namespace, plan_again, work_bytes};
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use crate::store::{Outcome, Revision, View};
@@ -80,7 +81,24 @@ impl LeaderClient {
         mut self,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
-        self.write(requests.into(), Committer::AnyLeader).await
+        // A client sends one request at a time. Only Kagero's own components send more, and they have no limits.
+        let Some(prefix) = requests.first().and_then(limited_prefix) else {
+            return self.write(requests.into(), Committer::AnyLeader, 0).await;
+        };
+        let lock = self.prefix_locks.get(prefix);
+        // The write has its own deadline. If it ended early, the next write would not know its outcome.
+        let Ok(mut last_revision) = timeout_at(deadline_in(SUBMIT_TIMEOUT_MS), lock.lock()).await
+        else {
+            let error =
+                Status::too_many_requests("this node is busy with other writes of this kind", 1);
+            return vec![Err(error); requests.len()];
+        };
+        let replies = self
+            .write(requests.into(), Committer::AnyLeader, *last_revision)
+            .await;
+        let revisions = replies.iter().flatten().map(|reply| reply.revision);
+        *last_revision = revisions.fold(*last_revision, Revision::max);
+        replies
     }
 
     /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so it
@@ -113,19 +131,25 @@ impl LeaderClient {
             .as_ref()
             .and_then(term_if_leading);
         match term {
-            Some(term) => self.write(requests.into(), Committer::ThisNode(term)).await,
+            Some(term) => {
+                self.write(requests.into(), Committer::ThisNode(term), 0)
+                    .await
+            }
             None => vec![Err(not_leader()); requests.len()],
         }
     }
 
+    /// Plans the requests on a state that has at least `min_revision`, and commits them.
     async fn write(
         &mut self,
         requests: Arc<[Request]>,
         committer: Committer,
+        min_revision: Revision,
     ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
-        let written = self.write_in_rounds(&requests, committer, deadline, &mut replies);
+        let written =
+            self.write_in_rounds(&requests, committer, min_revision, deadline, &mut replies);
         let fallback_error = match written.await {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
@@ -141,14 +165,12 @@ impl LeaderClient {
         &mut self,
         requests: &Arc<[Request]>,
         committer: Committer,
+        mut min_revision: Revision,
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<(), Status> {
-        let (mut min_revision, mut start) = (0, None);
-        // Deleting a collection needs the newest state. On a stale copy, the selector could miss objects whose creation
-        // was already acknowledged, and no precondition would detect that.
-        let is_collection_delete = |r: &Request| matches!(r.verb, Verb::DeleteCollection { .. });
-        if committer == Committer::AnyLeader && requests.iter().any(is_collection_delete) {
+        let mut start = None;
+        if committer == Committer::AnyLeader && requests.iter().any(needs_newest_state) {
             min_revision = self.newest_view(committer, deadline).await?.revision();
         }
         let mut rounds = 0;
@@ -377,6 +399,12 @@ impl LeaderClient {
         }
         is_leader.then_some(conflicts).ok_or_else(not_leader)
     }
+}
+
+/// Deleting a collection needs the newest state. On a stale copy, the selector could miss objects whose creation was
+/// already acknowledged, and no precondition would detect that.
+fn needs_newest_state(request: &Request) -> bool {
+    matches!(request.verb, Verb::DeleteCollection { .. })
 }
 
 /// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each item of `requests` is the

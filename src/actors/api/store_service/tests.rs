@@ -250,6 +250,30 @@ async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id()
     assert_eq!(created["metadata"]["resourceVersion"], "7");
 }
 
+/// Planned on the same state, the two writes could together exceed the limit for all PriorityClasses.
+#[actix::test]
+async fn a_write_of_a_limited_kind_waits_until_the_state_has_the_previous_write() {
+    tokio::time::pause();
+    let net = TestNet::default();
+    let mut leader = net.network().listen(&contact(2).address).await.unwrap();
+    let (service, _) = service(&net);
+    service.send(published(&[1, 2], Some(2))).await.unwrap();
+    for name in ["a", "b"] {
+        service.do_send(Submit(vec![Request {
+            resource: ResourceName::new("scheduling.k8s.io", "v1", "priorityclasses"),
+            verb: Verb::Create(serde_json::json!({"metadata": {"name": name}, "value": 1})),
+            ..create_request()
+        }]));
+    }
+    let (mut node, id, _) = accept_call(&mut leader).await;
+    let answer = Ok(Answer::Committed(vec![Ok(Outcome::Committed {
+        revision: 7,
+    })]));
+    (node.outbox.send(&FromListener::Answer { id, answer })).unwrap();
+    let second_call = timeout(Duration::from_millis(200), node.inbox.next()).await;
+    assert!(second_call.is_err(), "this node has not applied revision 7");
+}
+
 /// The leader receives only transactions. So a request that could crash a process is parsed only on the node that
 /// received it.
 #[actix::test]
