@@ -27,12 +27,9 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 const WAKE_BATCH_MAX: usize = 32;
 /// A client is slow if its polls take this long on average. 4,096 faster polls take less than a second.
 const SLOW_POLL_MIN: Duration = Duration::from_micros(200);
-/// A client is very slow if its polls take this long on average.
-const VERY_SLOW_POLL_MIN: Duration = Duration::from_micros(500);
-/// The average with which a new client starts. It is between the two limits, so new clients do not delay the clients
-/// that are known to be fast, and do not wait for those that are known to be very slow.
-const NEW_CLIENT_POLL: Duration = Duration::from_micros(400);
-/// About how many recent polls decide a client's average.
+/// A client is very slow if its polls take this long on average. 4,096 faster polls take less than two seconds.
+const VERY_SLOW_POLL_MIN: Duration = Duration::from_micros(400);
+/// About how many recent polls decide a client's average. A request needs about three.
 const AVERAGED_POLLS: u32 = 16;
 
 /// Shared by all clients of a node. Cheap to clone.
@@ -46,8 +43,18 @@ pub struct Turns {
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     owner: Rc<str>,
-    /// 0 for fast clients, 1 for slow clients, 2 for very slow clients.
-    slowness: u8,
+    speed: Speed,
+}
+
+/// How long a client's polls take.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Speed {
+    /// The client has made fewer than [`AVERAGED_POLLS`] polls.
+    #[default]
+    Unknown,
+    Fast,
+    Slow,
+    VerySlow,
 }
 
 /// A client's group and its ticket. Tickets are numbered from 1, in the order of arrival.
@@ -81,6 +88,8 @@ pub struct Turn {
     owner: Rc<str>,
     /// How long the client's recent polls took on average.
     average_poll: Duration,
+    /// How many polls the average covers; at most [`AVERAGED_POLLS`].
+    polls: u32,
     /// This client's key in `Round::waiting`; `None` if the client is not waiting.
     place: Option<Place>,
 }
@@ -102,7 +111,8 @@ impl Turns {
         Turn {
             turns: self.clone(),
             owner: owner.into(),
-            average_poll: NEW_CLIENT_POLL,
+            average_poll: Duration::ZERO,
+            polls: 0,
             place: None,
         }
     }
@@ -140,7 +150,7 @@ impl Turn {
     /// Sets how long the client's polls will probably take.
     #[must_use]
     pub fn expecting(mut self, poll_time: Duration) -> Self {
-        self.average_poll = poll_time;
+        (self.average_poll, self.polls) = (poll_time, AVERAGED_POLLS);
         self
     }
 
@@ -164,7 +174,8 @@ impl Turn {
         let polled = with_owner(&self.owner, || work(cx));
         let took = clock.now().saturating_sub(started_at);
         self.turns.round.borrow_mut().time_used += took;
-        self.average_poll = (self.average_poll * (AVERAGED_POLLS - 1) + took) / AVERAGED_POLLS;
+        self.polls = AVERAGED_POLLS.min(self.polls + 1);
+        self.average_poll = (self.average_poll * (self.polls - 1) + took) / self.polls;
         polled
     }
 
@@ -201,11 +212,17 @@ impl Turn {
     }
 
     fn group(&self) -> Group {
-        let reaches = |limit: Duration| u8::from(self.average_poll >= limit);
-        Group {
-            owner: self.owner.clone(),
-            slowness: reaches(SLOW_POLL_MIN) + reaches(VERY_SLOW_POLL_MIN),
-        }
+        let speed = if self.polls < AVERAGED_POLLS {
+            Speed::Unknown
+        } else if self.average_poll < SLOW_POLL_MIN {
+            Speed::Fast
+        } else if self.average_poll < VERY_SLOW_POLL_MIN {
+            Speed::Slow
+        } else {
+            Speed::VerySlow
+        };
+        let owner = self.owner.clone();
+        Group { owner, speed }
     }
 }
 
@@ -265,8 +282,7 @@ mod tests {
                 }
                 Poll::Ready(())
             };
-            let turn = turns.enter().expecting(WORK_PER_POLL);
-            tokio::task::spawn_local(turn.take(poll_fn(work)))
+            tokio::task::spawn_local(turns.enter().take(poll_fn(work)))
         };
         let clients: Vec<_> = (0..CLIENTS).map(client).collect();
         for result in join_all(clients).await {
