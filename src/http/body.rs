@@ -131,7 +131,7 @@ async fn decode<T: Decoded>(
     // The memory of the decoded body is only counted below, after decoding. Until then, the permits limit how many
     // uncounted bodies exist.
     let _permit = match cost {
-        LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit().await?),
+        LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit(body.len()).await?),
         _ => None,
     };
     let workers = &call.context.state.workers;

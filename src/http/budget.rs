@@ -51,8 +51,8 @@ const UNCOUNTED_OBJECTS: usize = 200;
 /// The most bytes that decoded bodies take in memory, from parsing until the response, for all requests. Two bytes of a
 /// body may become 700 bytes in memory, and a write holds up to three copies.
 const DECODED_BYTES_MAX: usize = 128 << 20;
-/// How many bodies are decoded on other threads at once. The memory of a body is only known after decoding, and may be
-/// 100 times its length.
+/// How many small bodies are decoded on other threads at once, and also how many others. The memory of a body is only
+/// known after decoding, and may be 100 times its length.
 pub(super) const CONCURRENT_DECODES_MAX: usize = 8;
 /// This many bytes of each decoded body are not counted; a usual pod takes 20 KB. The uncounted bytes of all connections
 /// add up to 256 MiB.

@@ -7,7 +7,8 @@ use actix::{Message, Recipient};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::budget::{
-    Bodies, CONCURRENT_DECODES_MAX, LARGE_BODIES_MAX, LOG_READERS_MAX, MemoryBudget, PERMIT_TIMEOUT,
+    Bodies, CONCURRENT_DECODES_MAX, LARGE_BODIES_MAX, LOG_READERS_MAX, MemoryBudget,
+    PERMIT_TIMEOUT, SMALL_BODY_BYTES,
 };
 use super::connections::Connections;
 use super::continuation::Views;
@@ -46,7 +47,7 @@ pub(super) struct Context {
     /// Allows one deletion of a collection at a time.
     pub(super) collection_permits: Semaphore,
     /// Limits how many bodies are decoded on other threads at once.
-    pub(super) decoding_permits: Semaphore,
+    decoding_permits: DecodingPermits,
     /// The clients that are reading containers' logs.
     pub(super) log_readers: Connections,
     /// Counts the memory of responses that clients have not read yet.
@@ -78,7 +79,7 @@ impl Context {
             bodies: Bodies::default(),
             large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
             collection_permits: Semaphore::new(1),
-            decoding_permits: Semaphore::new(CONCURRENT_DECODES_MAX),
+            decoding_permits: DecodingPermits::new(),
             log_readers: Connections::new(LOG_READERS_MAX),
             budget: MemoryBudget::default(),
             openapi_documents: Documents::default(),
@@ -107,9 +108,12 @@ impl Context {
 
     /// Waits until a body may be decoded on another thread. Keep the permit until the memory of the decoded body is
     /// counted.
-    pub(super) async fn acquire_decoding_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+    pub(super) async fn acquire_decoding_permit(
+        &self,
+        body_bytes: usize,
+    ) -> Result<SemaphorePermit<'_>, Status> {
         let message = "this node is busy with the bodies of other requests";
-        acquire(&self.decoding_permits, message).await
+        acquire(self.decoding_permits.for_body(body_bytes), message).await
     }
 
     /// Waits until a collection may be deleted. Such a deletion checks all objects of the collection without yielding,
@@ -200,6 +204,29 @@ impl Context {
     }
 }
 
+/// Small bodies have their own permits, so that a usual server-side apply does not wait for all large bodies.
+struct DecodingPermits {
+    small: Semaphore,
+    large: Semaphore,
+}
+
+impl DecodingPermits {
+    fn new() -> Self {
+        Self {
+            small: Semaphore::new(CONCURRENT_DECODES_MAX),
+            large: Semaphore::new(CONCURRENT_DECODES_MAX),
+        }
+    }
+
+    fn for_body(&self, bytes: usize) -> &Semaphore {
+        if bytes <= SMALL_BODY_BYTES {
+            &self.small
+        } else {
+            &self.large
+        }
+    }
+}
+
 /// The seat and permits that a write needs.
 #[derive(Default)]
 pub(super) struct WriteNeeds {
@@ -238,5 +265,19 @@ where
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(_closed)) => Err(failure::stopping()),
         Err(_elapsed) => Err(failure::timeout(ANSWER_SECONDS_MAX)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_bodies_do_not_take_the_permits_of_small_bodies() {
+        let permits = DecodingPermits::new();
+        let try_acquire = |bytes: usize| permits.for_body(bytes).try_acquire().ok();
+        let large: Vec<_> = std::iter::from_fn(|| try_acquire(SMALL_BODY_BYTES + 1)).collect();
+        assert_eq!(large.len(), CONCURRENT_DECODES_MAX);
+        assert!(try_acquire(SMALL_BODY_BYTES).is_some());
     }
 }
