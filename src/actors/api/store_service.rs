@@ -435,7 +435,7 @@ impl Handler<Submit> for StoreService {
             let user = requests.first().map_or("", |request| request.user.as_str());
             let planning_time = turns.enter_as(user).take(estimate).await;
             let turn = turns.enter_as(user).expecting(planning_time);
-            turn.take(client.submit(requests)).await
+            turn.take(Box::pin(client.submit(requests))).await
         })
     }
 }
