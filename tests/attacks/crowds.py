@@ -1,0 +1,133 @@
+"""Attacks with many requests at once. Each request alone is harmless."""
+
+import json
+import socket
+import time
+
+from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy
+from admission import rule as admission_rule
+from attacker import MERGE_PATCH
+from cluster import MAPS, Client, api, expect, until
+from judge import WAIT_SECONDS_MAX
+from rights import AS_EVE, EVE, RBAC, grant, rule
+
+TEMPLATES = f"{DEFAULT}/podtemplates"
+# Another administrator. Administrators need no seats.
+AS_MALLORY = "Impersonate-User: mallory\r\nImpersonate-Group: system:masters\r\n"
+
+
+def connections(attacker, count, headers="", content_type="application/json", nodes=(None,)):
+    clients = [attacker.connect(nodes[number % len(nodes)]) for number in range(count)]
+    for client in clients:
+        client.headers = f"Host: localhost\r\nContent-Type: {content_type}\r\n{headers}"
+    return clients
+
+
+def send_on_all(clients, times, *request):
+    """Sends a request `times` times on each connection, without waiting for answers."""
+    for client in clients * times:
+        client.send(*request)
+
+
+def count_created(clients):
+    created = sum(client.head()[0] == 201 for client in clients)
+    print("  created:", created)
+    return created
+
+
+def expect_fast(what, action):
+    """Checks the wait for something that the judge's own client does not do."""
+    start = time.monotonic()
+    action()
+    seconds = time.monotonic() - start
+    print(f"  {what}: {seconds:.2f} s")
+    expect(seconds < WAIT_SECONDS_MAX, f"{what} took too long")
+
+
+def read_from_another_address(attacker):
+    client = Client.__new__(Client)
+    client.socket = attacker.cluster.tls.wrap_socket(socket.create_connection(api(attacker.leader), source_address=("127.0.0.2", 0)))
+    client.answers, client.headers = client.socket.makefile("rb"), "Host: localhost\r\n"
+    client.must("GET", MAPS)
+
+
+def create_template(attacker):
+    """Creates an object that is just small enough to be handled on the shared thread."""
+    containers = [{"name": f"c{n}", "image": "i", "env": [{"name": "a"}] * 750} for n in range(3)]
+    attacker.must("POST", TEMPLATES, named("t", template={"spec": {"containers": containers}}))
+
+
+def busy_readers(attacker):
+    """3,500 connections read an object in a form that needs decoding."""
+    create_template(attacker)
+    clients = connections(attacker, 3_500, "Accept: application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1\r\n")
+    send_on_all(clients, 6, "GET", f"{TEMPLATES}/t?resourceVersion=0")
+    expect_fast("a new connection", lambda: read_from_another_address(attacker))
+    time.sleep(7)
+
+
+def busy_writers(attacker):
+    """3,000 connections patch an object."""
+    create_template(attacker)
+    clients = connections(attacker, 3_000, content_type=MERGE_PATCH)
+    send_on_all(clients, 3, "PATCH", f"{TEMPLATES}/t?dryRun=All", '{"metadata":{"labels":{"a":"b"}}}')
+    time.sleep(8)
+
+
+def refused_user_with_many_rules(attacker):
+    """A user with as many rules as fit sends forbidden requests on 1,000 connections. They need no seat."""
+    rules = [rule(["*"], ["a/b"] * 1_000, ["*"])] * 48
+    for name in (f"r{number}" for number in range(30)):
+        attacker.ask("POST", f"{RBAC}/clusterroles", named(name, rules=rules))
+        attacker.must("POST", f"{RBAC}/clusterrolebindings", named(name, roleRef={"kind": "ClusterRole", "name": name}, subjects=EVE))
+    for number in range(7):
+        grant(attacker, f"r{number}", rules)
+    clients = connections(attacker, 1_000, AS_EVE)
+    send_on_all(clients, 2, "GET", SECRETS)
+    time.sleep(8)
+
+
+def slow_policy_on_many_connections(attacker):
+    """300 writes wait for a slow admission policy. A controller and another user need worker threads too."""
+    numbers = str(list(range(100)))
+    policy(attacker, "p", validations=[{"expression": f"{numbers}.all(a,{numbers}.all(b,a+b>=0))"}] * 100)
+    bind(attacker, "p")
+
+    def delete_namespace(name):
+        attacker.must("DELETE", f"/api/v1/namespaces/{name}", node=attacker.follower)
+        until("the namespace is gone", lambda: attacker.ask("GET", f"/api/v1/namespaces/{name}")[0] == 404)
+
+    for name in ("before", "during"):
+        attacker.must("POST", "/api/v1/namespaces", named(name))
+    expect_fast("a namespace is deleted before the attack", lambda: delete_namespace("before"))
+    clients = connections(attacker, 300, AS_MALLORY)
+    send_on_all(clients, 3, "POST", f"{SECRETS}?dryRun=All", json.dumps(named("s")))
+    time.sleep(0.5)
+    expect_fast("a namespace is deleted", lambda: delete_namespace("during"))
+    expect_fast("a namespace is created", lambda: attacker.must("POST", "/api/v1/namespaces", named("new")))
+
+
+def large_yaml_on_many_connections(attacker):
+    """Large bodies wait for the permits to decode. Another client sends a small body in YAML, as each server-side apply does."""
+    clients = connections(attacker, 250, content_type="application/yaml")
+    send_on_all(clients, 1, "POST", MAPS, "a: [" + "{a: 1}, " * 24_000 + "]")
+    expect_fast("a small body", lambda: attacker.must("POST", MAPS, "metadata: {name: m}", "application/yaml"))
+
+
+def limit_ranges_at_once(attacker):
+    """Creates that are planned at the same time do not see each other. The limit allows 21 of these objects."""
+    spec = {"limits": [{"type": "Container", "max": {f"a/{n}": "1" for n in range(500)}}]}
+    clients = connections(attacker, 1_500, nodes=(1, 2, 3))
+    send_on_all(clients, 1, "POST", f"{DEFAULT}/limitranges", json.dumps({"metadata": {"generateName": "a"}, "spec": spec}))
+    expect(0 < count_created(clients) <= 30, "each node may exceed the limit only a little")
+
+
+def policies_at_once(attacker):
+    """150 short policies arrive at once. Each takes half of the memory that all parsed expressions may take."""
+    expression = "||".join(f"''.matches('(a{{99}}){{{50 + n}}}')" for n in range(14))
+    spec = {"matchConstraints": {"resourceRules": [admission_rule("secrets")]}, "validations": [{"expression": expression}] * 6}
+    clients = connections(attacker, 150, nodes=(1, 2, 3))
+    send_on_all(clients, 1, "POST", f"{ADMISSION}/validatingadmissionpolicies", json.dumps({"metadata": {"generateName": "p"}, "spec": spec}))
+    expect(count_created(clients) > 0, "one policy fits")
+    bind(attacker, attacker.must("GET", f"{ADMISSION}/validatingadmissionpolicies")["items"][0]["metadata"]["name"])
+    attacker.ask("POST", SECRETS, named("s"))
