@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
+use super::leader_client::prefix_locks::PrefixLocks;
 use crate::actors::membership::removed::is_removed;
 use crate::actors::periodic::every;
 use crate::actors::protocol::client::RpcClient;
@@ -117,7 +118,10 @@ fn event_bytes(event: &Event) -> u64 {
 /// holds a replica.
 pub struct StoreService {
     proposal_ids: ProposalIds,
+    prefix_locks: PrefixLocks,
     workers: WorkerThreads,
+    /// Plans the large writes of Kagero's own components, so that they do not wait behind clients' requests.
+    internal_workers: WorkerThreads,
     cluster_view: watch::Sender<Option<ClusterView>>,
     watchers: Vec<Watcher>,
     /// The total size of all changes since the node started, in bytes.
@@ -158,7 +162,9 @@ impl StoreService {
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         Self {
             proposal_ids: ProposalIds::new(id),
+            prefix_locks: PrefixLocks::default(),
             workers: env.workers.clone(),
+            internal_workers: env.workers.separate_pool(),
             cluster_view,
             watchers: Vec::new(),
             total_change_bytes: 0,
@@ -228,6 +234,7 @@ impl StoreService {
         LeaderClient {
             cluster_view: self.cluster_view.subscribe(),
             proposal_ids: self.proposal_ids.clone(),
+            prefix_locks: self.prefix_locks.clone(),
             workers: self.workers.clone(),
             peer: self.peer.clone(),
             rpc_client: self.rpc_client.clone(),
@@ -240,6 +247,15 @@ impl StoreService {
             history_lock: self.history_lock.clone(),
             history_queue: self.history_queue.clone(),
         }
+    }
+
+    /// Like [`Self::leader_client`], with the threads that plan this request.
+    fn leader_client_for(&self, request: Option<&Request>) -> LeaderClient {
+        let mut client = self.leader_client();
+        if request.is_some_and(Request::is_internal) {
+            client.workers = self.internal_workers.clone();
+        }
+        client
     }
 
     /// Registers a watcher for all future changes under `prefix`. Returns the current revision and the watcher's
@@ -412,11 +428,15 @@ impl Handler<Submit> for StoreService {
     type Result = LocalBoxFuture<'static, Vec<Result<Reply, Status>>>;
 
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
-        Box::pin(
-            self.turns
-                .enter()
-                .take(self.leader_client().submit(requests)),
-        )
+        let (turns, client) = (self.turns.clone(), self.leader_client_for(requests.first()));
+        Box::pin(async move {
+            // The estimate reads the request and the state, so it needs a turn too.
+            let estimate = async { client.planning_time_here(&requests) };
+            let user = requests.first().map_or("", |request| request.user.as_str());
+            let planning_time = turns.enter_as(user).take(estimate).await;
+            let turn = turns.enter_as(user).expecting(planning_time);
+            turn.take(Box::pin(client.submit(requests))).await
+        })
     }
 }
 
@@ -424,11 +444,9 @@ impl Handler<GetWebhookCalls> for StoreService {
     type Result = LocalBoxFuture<'static, Result<(Vec<Question>, View), Status>>;
 
     fn handle(&mut self, consult: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
-        Box::pin(
-            self.turns
-                .enter()
-                .take(self.leader_client().consult(consult)),
-        )
+        let turn = self.turns.enter_as(&consult.0.user);
+        let client = self.leader_client_for(Some(&*consult.0));
+        Box::pin(turn.take(client.consult(consult)))
     }
 }
 
@@ -440,7 +458,8 @@ impl Handler<SubmitIfLeading> for StoreService {
         SubmitIfLeading(requests): SubmitIfLeading,
         _: &mut Self::Context,
     ) -> Self::Result {
-        Box::pin(self.leader_client().submit_if_leading(requests))
+        let client = self.leader_client_for(requests.first());
+        Box::pin(client.submit_if_leading(requests))
     }
 }
 
