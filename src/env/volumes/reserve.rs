@@ -44,7 +44,7 @@ pub(super) fn check(run_dir: &Path, path: &Path, files: &[File]) -> io::Result<(
         return Ok(());
     }
     let message = format!(
-        "it needs {growth} more bytes, and {} has {free} left for pods with large files: mount less, or enlarge that file system",
+        "No space left on device: it needs {growth} more bytes, and {} has {free} left for pods with large files: mount less, or enlarge that file system",
         run_dir.display()
     );
     Err(io::Error::new(io::ErrorKind::StorageFull, message))
