@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Deserialize;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
+use super::volumes::run_blocking;
 
 /// How often a followed log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +27,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PIECE_BYTES: usize = 64 << 10;
 /// The longest entry in bytes. Docker splits lines after 16 KiB, and JSON escaping can turn each byte into six bytes.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
+/// How many threads read logs at once. Hundreds of clients may ask for logs, and Raft's thread must still get the CPU.
+/// Also, a search for the last lines may take 10 MB of memory.
+const READING_THREADS_MAX: usize = 2;
+
+static READ_PERMITS: Semaphore = Semaphore::const_new(READING_THREADS_MAX);
+
+/// Opens or reads a log on another thread. Waits while [`READING_THREADS_MAX`] threads do that.
+pub(super) async fn read_in_turn<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    // The semaphore is never closed. The thread keeps the permit, because it continues if this future is dropped.
+    let permit = READ_PERMITS.acquire().await;
+    run_blocking(move || {
+        let _permit = permit;
+        read()
+    })
+    .await
+}
 
 /// The format of a file's entries, one per line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -268,12 +287,12 @@ pub(super) fn stream(
         let mut container_exit = std::pin::pin!(container_exit);
         let mut expects_more = reader.is_following();
         loop {
-            let piece = match reader.next() {
-                Ok(Some(piece)) if piece.is_empty() => {
-                    // The query may filter out a whole log (up to 20 MB), so let other tasks run in between.
-                    tokio::task::yield_now().await;
-                    continue;
-                }
+            let next;
+            (next, reader) = read_in_turn(move || (reader.next(), reader)).await;
+            let piece = match next {
+                // The query may filter out a whole log (up to 20 MB).
+                Ok(Some(_)) if sender.is_closed() => return,
+                Ok(Some(piece)) if piece.is_empty() => continue,
                 Ok(Some(piece)) => Ok(piece.into()),
                 Ok(None) if !expects_more => return,
                 Ok(None) => {
@@ -337,6 +356,20 @@ mod tests {
             ..LogQuery::default()
         };
         read_to_end(&mut Reader::open(Format::Json, path.to_owned(), &query).unwrap())
+    }
+
+    #[tokio::test]
+    async fn few_threads_read_logs_at_once() {
+        use std::sync::atomic::{AtomicUsize, Ordering};
+        static READING: AtomicUsize = AtomicUsize::new(0);
+        let read = || {
+            let others = READING.fetch_add(1, Ordering::SeqCst);
+            (0..100).for_each(|_| std::thread::yield_now());
+            READING.fetch_sub(1, Ordering::SeqCst);
+            others
+        };
+        let others = futures::future::join_all((0..100).map(|_| read_in_turn(read))).await;
+        assert!(others.iter().all(|others| *others < READING_THREADS_MAX));
     }
 
     #[test]

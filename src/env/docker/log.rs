@@ -69,14 +69,8 @@ pub(super) async fn open(
     Ok(stream_from_engine(docker, id, query))
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the simulation never reads Docker's log files, and the search for the last lines is blocking I/O"
-)]
 async fn open_log_files(path: PathBuf, query: LogQuery) -> io::Result<Reader> {
-    let opened =
-        tokio::task::spawn_blocking(move || Reader::open(Format::Json, path, &query)).await;
-    opened.map_err(io::Error::other)?
+    log_files::read_in_turn(move || Reader::open(Format::Json, path, &query)).await
 }
 
 /// Waits until a container has ended.

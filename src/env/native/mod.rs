@@ -550,9 +550,8 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
-        let (id_copy, query) = (id.to_owned(), query.clone());
-        let reader = self.with(move |inner| inner.open_log(&id_copy, &query));
-        let reader = reader.await;
+        let (inner, id_copy, query) = (Arc::clone(&self.inner), id.to_owned(), query.clone());
+        let reader = log_files::read_in_turn(move || inner.open_log(&id_copy, &query)).await;
         let exited = wait_for_exit(Arc::clone(&self.inner), id.to_owned(), self.changed());
         Ok(log_files::stream(reader?, exited))
     }

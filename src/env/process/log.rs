@@ -22,6 +22,7 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use tokio::sync::mpsc;
 
+use super::super::log_files::read_in_turn;
 use super::super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 use super::state::ContainerDirectory;
 
@@ -128,21 +129,19 @@ pub(super) fn open(
         let log_error = |error: io::Error| LogError::Engine(error.to_string());
         let (path, owned_query) = (log.clone(), query.clone());
         // Searching for lines may read the whole file.
-        let result =
-            tokio::task::spawn_blocking(move || requested_range(&path, &owned_query)).await;
-        let range = match result.map_err(io::Error::other).and_then(|range| range) {
+        let range = match read_in_turn(move || requested_range(&path, &owned_query)).await {
             Ok(range) => range,
             // If the receiver is gone, nobody needs the error.
             Err(error) => return drop(sender.send(Err(log_error(error))).await),
         };
-        let mut reader = Reader {
+        let reader = Reader {
             path: log,
             offset: range.start,
             timestamps: query.timestamps,
             at_line_start: true,
         };
         let end = if query.follow { u64::MAX } else { range.end };
-        if let Err(error) = stream(&mut reader, end, is_running, &sender).await {
+        if let Err(error) = stream(reader, end, is_running, &sender).await {
             drop(sender.send(Err(log_error(error))).await);
         }
     });
@@ -248,16 +247,21 @@ impl Reader {
         }
         self.offset = self.offset.max(first_data_offset(&mut file)?);
         let piece = read_at(&mut file, self.offset, end)?;
-        self.offset += piece.len() as u64;
         if !self.timestamps {
+            self.offset += piece.len() as u64;
             return Ok(piece);
         }
-        let time = modified_at(&file);
+        let stamp = format!("{:.9} ", modified_at(&file));
         let mut stamped = Vec::with_capacity(piece.len());
         for line in piece.split_inclusive(|byte| *byte == b'\n') {
-            if self.at_line_start {
-                stamped.extend(format!("{time:.9} ").into_bytes());
+            // A timestamp makes an empty line 32 times as long. The next piece gets the remaining lines.
+            if stamped.len() >= PIECE_BYTES {
+                break;
             }
+            if self.at_line_start {
+                stamped.extend(stamp.as_bytes());
+            }
+            self.offset += line.len() as u64;
             stamped.extend(line);
             self.at_line_start = line.ends_with(b"\n");
         }
@@ -267,7 +271,7 @@ impl Reader {
 
 /// Sends the log up to `end`. If `end` is [`u64::MAX`], continues while the process runs.
 async fn stream(
-    reader: &mut Reader,
+    mut reader: Reader,
     end: u64,
     is_running: impl Fn() -> bool,
     sender: &mpsc::Sender<Result<Bytes, LogError>>,
@@ -275,7 +279,9 @@ async fn stream(
     loop {
         // Check before reading, so that the last lines of a process that has just ended are still read.
         let is_last_read = end < u64::MAX || !is_running();
-        let piece = match reader.next(end) {
+        let next;
+        (next, reader) = read_in_turn(move || (reader.next(end), reader)).await;
+        let piece = match next {
             // The log was removed with its container.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             piece => piece?,
@@ -331,6 +337,27 @@ mod tests {
         assert_eq!(read_log(&path, Some(1)), "b");
         fs::write(&path, "").unwrap();
         assert_eq!(read_log(&path, Some(3)), "");
+    }
+
+    #[test]
+    fn timestamps_do_not_make_pieces_much_longer() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        fs::write(&path, "\n".repeat(10_000)).unwrap();
+        let mut reader = Reader {
+            path,
+            offset: 0,
+            timestamps: true,
+            at_line_start: true,
+        };
+        let mut text = Vec::new();
+        while reader.offset < 10_000 {
+            let piece = reader.next(u64::MAX).unwrap();
+            assert!(piece.len() < 2 * PIECE_BYTES, "{} bytes", piece.len());
+            text.extend(piece);
+        }
+        let text = String::from_utf8(text).unwrap();
+        assert_eq!(text.matches("Z \n").count(), 10_000);
     }
 
     #[test]
