@@ -5,27 +5,73 @@
 //! environment's memory, to change the title that `ps` shows. `exec` commands then get only a part of the environment.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::process::Stdio;
 
 use rustix::process::Signal;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
+use tokio::sync::Semaphore;
 
 use super::cgroup::Cgroups;
 use super::proc::{Process, exit_code};
 use crate::env::exec::{CommandIo, Exec, ExecError, ExecSpec};
 use crate::env::native::{non_blocking, resizer};
+use crate::env::volumes::run_blocking;
+
+/// How many threads start commands at once. Hundreds of clients may ask together, and Raft's thread must still get the
+/// CPU.
+const STARTING_THREADS_MAX: usize = 4;
+
+static START_PERMITS: Semaphore = Semaphore::const_new(STARTING_THREADS_MAX);
 
 fn engine_error(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
 }
 
-pub(super) fn start(
+/// Starts a command, and returns its input and output.
+pub(super) async fn start(
     main_process: Process,
     id: &str,
     cgroups: Cgroups,
     spec: &ExecSpec,
 ) -> Result<Exec, ExecError> {
+    let permit = START_PERMITS.acquire().await.map_err(engine_error)?;
+    let (id, owned_spec) = (id.to_owned(), spec.clone());
+    let spawned = run_blocking(move || {
+        let _permit = permit;
+        spawn(main_process, &id, cgroups, &owned_spec)
+    });
+    let (mut running, terminal) = spawned.await?;
+    let child = &mut running.child;
+    let mut command_io = CommandIo {
+        stdin: child.stdin.take().map(|stdin| Box::new(stdin) as _),
+        stdout: child.stdout.take().map(|stdout| Box::new(stdout) as _),
+        stderr: child.stderr.take().map(|stderr| Box::new(stderr) as _),
+        resize: None,
+    };
+    if let Some(terminal) = terminal {
+        let duplicate_fd = || terminal.try_clone().map_err(engine_error);
+        if spec.stdin {
+            let stdin =
+                pipe::Sender::from_owned_fd_unchecked(duplicate_fd()?).map_err(engine_error)?;
+            command_io.stdin = Some(Box::new(stdin));
+        }
+        let stdout =
+            pipe::Receiver::from_owned_fd_unchecked(duplicate_fd()?).map_err(engine_error)?;
+        command_io.stdout = Some(Box::new(stdout));
+        command_io.resize = Some(resizer(terminal));
+    }
+    Ok(command_io.connect(running.wait()))
+}
+
+/// Starts a command in the container's cgroup. Returns the command and its terminal. This blocks for some milliseconds.
+fn spawn(
+    main_process: Process,
+    id: &str,
+    cgroups: Cgroups,
+    spec: &ExecSpec,
+) -> Result<(RunningCommand, Option<OwnedFd>), ExecError> {
     let [program, args @ ..] = &*spec.command else {
         return Err(ExecError::Command("no command is given".to_owned()));
     };
@@ -50,7 +96,7 @@ pub(super) fn start(
         None
     };
     let started = command.spawn();
-    let mut child =
+    let child =
         started.map_err(|error| ExecError::Command(format!("exec {program:?}: {error}")))?;
     // Dropping `command` closes this process's copies of the child's side of the terminal. A read from the terminal
     // only sees EOF once all those copies are closed.
@@ -58,12 +104,6 @@ pub(super) fn start(
     let process = child.id().and_then(|pid| i32::try_from(pid).ok());
     let process = process.and_then(Process::with_pid);
     let process = process.ok_or_else(|| engine_error("the process is not in /proc"))?;
-    let mut command_io = CommandIo {
-        stdin: child.stdin.take().map(|stdin| Box::new(stdin) as _),
-        stdout: child.stdout.take().map(|stdout| Box::new(stdout) as _),
-        stderr: child.stderr.take().map(|stderr| Box::new(stderr) as _),
-        resize: None,
-    };
     let running = RunningCommand {
         process,
         child,
@@ -75,19 +115,7 @@ pub(super) fn start(
     {
         return Err(engine_error(error));
     }
-    if let Some(terminal) = terminal {
-        let duplicate_fd = || terminal.try_clone().map_err(engine_error);
-        if spec.stdin {
-            let stdin =
-                pipe::Sender::from_owned_fd_unchecked(duplicate_fd()?).map_err(engine_error)?;
-            command_io.stdin = Some(Box::new(stdin));
-        }
-        let stdout =
-            pipe::Receiver::from_owned_fd_unchecked(duplicate_fd()?).map_err(engine_error)?;
-        command_io.stdout = Some(Box::new(stdout));
-        command_io.resize = Some(resizer(terminal));
-    }
-    Ok(command_io.connect(running.wait()))
+    Ok((running, terminal))
 }
 
 /// Gives a command the user, directory and environment of a running process.

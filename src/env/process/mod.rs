@@ -401,7 +401,7 @@ impl ContainerRuntime for ProcessRuntime {
         let process = directory.as_ref().and_then(process_without_saved_exit);
         let process = process.filter(|process| process.is_alive());
         let process = process.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
-        exec::start(process, id, self.cgroups, spec)
+        exec::start(process, id, self.cgroups, spec).await
     }
 
     async fn attach(&self, _: &str, _: &AttachSpec) -> Result<Exec, ExecError> {
