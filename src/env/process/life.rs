@@ -62,7 +62,7 @@ impl ProcessRuntime {
 
     /// Creates a container's files and its cgroup, and returns its log file. The container's state is saved before the
     /// process starts, so the container is found again even if the agent is killed and restarted.
-    pub(super) fn prepare(
+    pub(super) async fn prepare(
         &self,
         directory: &ContainerDirectory,
         spec: &ContainerSpec,
@@ -94,7 +94,9 @@ impl ProcessRuntime {
             message_from_log: spec.message_from_log,
         };
         save(&directory.state_file(), &saved)?;
-        self.cgroups.create(&directory.id, &spec.limits)?;
+        // The kernel has one lock for all cgroups. Each start of a process holds it for some milliseconds.
+        let (cgroups, id, limits) = (self.cgroups, directory.id.clone(), spec.limits);
+        run_blocking(move || cgroups.create(&id, &limits)).await?;
         Ok(log)
     }
 

@@ -61,6 +61,8 @@ use crate::resource::image;
 pub const WEB_IMAGE: &str = "kagero.dev/web";
 /// How long a removal waits for a killed process to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a listing reads files before other tasks get a turn. A node may have a thousand containers.
+const LIST_TIME_SLICE: Duration = Duration::from_millis(2);
 
 /// Runs pods as processes.
 ///
@@ -231,7 +233,12 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
+        let mut slice_began = self.clock.now();
         for pod in entries(&self.pods_dir) {
+            if self.clock.now() > slice_began + LIST_TIME_SLICE {
+                tokio::task::yield_now().await;
+                slice_began = self.clock.now();
+            }
             if let Some(saved) = load::<SavedSandbox>(&pod.join("sandbox.json")) {
                 inventory.sandboxes.push(SandboxRecord {
                     id: sandbox_id(&saved.pod, saved.attempt),
@@ -323,6 +330,7 @@ impl ContainerRuntime for ProcessRuntime {
         tokio::task::yield_now().await;
         let log = self
             .prepare(&directory, spec, &command)
+            .await
             .map_err(config_error)?;
         drop(start_guard);
         let program = command.line[0].clone();
@@ -450,7 +458,8 @@ impl ProcessRuntime {
     async fn kill_and_remove_cgroup(&self, id: &str) -> io::Result<()> {
         let removed = async {
             loop {
-                match self.cgroups.remove(id) {
+                let (cgroups, owned_id) = (self.cgroups, id.to_owned());
+                match run_blocking(move || cgroups.remove(&owned_id)).await {
                     Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                         self.cgroups.kill(id);
                         tokio::time::sleep(STOP_POLL_INTERVAL).await;
