@@ -17,6 +17,38 @@ use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 
+/// A pod is *dense* if its lists take this many times the bytes of its JSON, plus [`DENSE_EXTRA_BYTES`]. The default
+/// state quota leaves about this much memory for decoded pods.
+const DENSE_FACTOR: usize = 8;
+/// What the lists of any pod may take, in bytes: a few containers and volumes.
+const DENSE_EXTRA_BYTES: usize = 8 << 10;
+
+/// The bytes of a decoded pod's lists with large items. An item may take 12 bytes as JSON, and 2 KB when decoded.
+fn list_bytes(pod: &Pod) -> usize {
+    fn bytes<T>(list: Option<&[T]>) -> usize {
+        list.map_or(0, size_of_val)
+    }
+    let Some(spec) = &pod.spec else { return 0 };
+    let mut total = bytes(spec.volumes.as_deref()) + bytes(spec.ephemeral_containers.as_deref());
+    for container in spec
+        .containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten())
+    {
+        total += size_of_val(container)
+            + bytes(container.env.as_deref())
+            + bytes(container.env_from.as_deref());
+    }
+    for container in spec.ephemeral_containers.iter().flatten() {
+        total += bytes(container.env.as_deref()) + bytes(container.env_from.as_deref());
+    }
+    let volumes = spec.volumes.iter().flatten();
+    for projected in volumes.filter_map(|volume| volume.projected.as_ref()) {
+        total += bytes(projected.sources.as_deref());
+    }
+    total
+}
+
 /// The facts about a pod that are available without decoding it, for code that scans many pods.
 #[derive(Clone, Debug)]
 #[expect(
@@ -35,6 +67,8 @@ pub struct PodSummary {
     has_claims: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
+    /// The result of [`list_bytes`].
+    list_bytes: usize,
 }
 
 impl PodSummary {
@@ -54,6 +88,7 @@ impl PodSummary {
         Self {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
+            list_bytes: list_bytes(pod),
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)
@@ -178,14 +213,19 @@ impl<T: Cached> Entry<T> {
     }
 
     /// Returns a copy of the entry without the decoded pod. Returns `None` if the pod is already released, has changed
-    /// after `unchanged_since`, or is unschedulable.
+    /// after `unchanged_since`, is unschedulable, or is dense.
     ///
     /// Unschedulable pods stay decoded because the scheduler reads them all at once, on the thread that runs Raft.
     /// Decoding them would block that thread for too long.
+    ///
+    /// Dense pods stay decoded so that the leader sees their memory, and refuses more of them in time
+    /// (`state_quota/pressure.rs`). Otherwise one new Service could make it decode gigabytes.
     pub(super) fn to_released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
+        let is_dense =
+            lazy.summary.list_bytes > DENSE_FACTOR * lazy.record.value.len() + DENSE_EXTRA_BYTES;
         let must_stay_decoded =
-            lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
+            is_dense || lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
         (!must_stay_decoded).then(|| {
             Self::Lazy(Arc::new(Lazy {
                 record: lazy.record.clone(),

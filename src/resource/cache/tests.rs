@@ -336,3 +336,17 @@ fn unschedulable_pods_stay_decoded() {
     sweep_all(&mut cache, &mut release);
     assert_eq!(cache.decoded_pod_count(), 1);
 }
+
+#[test]
+fn pods_that_are_far_larger_than_their_json_stay_decoded() {
+    let (mut store, mut cache, mut release) =
+        (Store::new(), Cache::default(), PodRelease::default());
+    let container = json!({ "name": "c", "env": vec![json!({ "name": "a" }); 1_000] });
+    let pod = json!({ "metadata": {}, "spec": { "containers": [container] } });
+    let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/dense", Some(pod)));
+    release.on_changes(&mut cache, &changes);
+    create_pods(600, &mut store, &mut cache, &mut release);
+    sweep_all(&mut cache, &mut release);
+    sweep_all(&mut cache, &mut release);
+    assert_eq!(cache.decoded_pod_count(), 1);
+}
