@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use rustix::net::sockopt;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -32,6 +33,11 @@ const ATTEMPT_TIMEOUT_MS: u64 = 500;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
+
+/// How many bytes of a connection may wait in the kernel until they are sent. Linux allows 4 MB, so some hundred clients
+/// that do not read would use all memory that the kernel has for TCP. Raft's connections would then lose packets too.
+/// Bytes that wait for their acknowledgement do not count, so a connection over a long distance is not slower.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// TCP with keep-alive, and without Nagle's algorithm.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,14 +91,14 @@ pub(super) fn from_std(stream: std::net::TcpStream) -> io::Result<BoxStream> {
     Ok(Box::new(stream))
 }
 
-/// Turns off Nagle's algorithm, and turns on keep-alive.
+/// Turns off Nagle's algorithm, turns on keep-alive, and limits the unsent bytes.
 fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    Ok(())
+    SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
 fn no_address_error(name: &str) -> io::Error {

@@ -38,6 +38,16 @@ async fn keep_alive_is_set_to_detect_a_dead_peer_after_30_seconds() {
 }
 
 #[tokio::test]
+async fn the_kernel_keeps_few_unsent_bytes_of_a_connection() {
+    let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = listener.local_addr().unwrap();
+    let stream = TcpStream::connect(address).await.unwrap();
+    configure(&stream).unwrap();
+    let limit = SockRef::from(&stream).tcp_notsent_lowat().unwrap();
+    assert_eq!(limit, UNSENT_BYTES_MAX);
+}
+
+#[tokio::test]
 async fn connections_work_with_ipv4_ipv6_and_host_names() {
     for host in ["127.0.0.1", "[::1]", "localhost"] {
         let (mut listener, address) = listen_on_free_port(host).await;
