@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -104,10 +106,12 @@ impl LeaderClient {
     /// A view that contains every write that was acknowledged before the call.
     pub(super) async fn read_linearizable(mut self) -> Result<View, Status> {
         let deadline = deadline_in(READ_TIMEOUT_MS);
+        // A late answer to an earlier attempt counts too. On machines that lack CPU, all answers are late.
+        let mut attempts = FuturesUnordered::new();
         loop {
+            attempts.push(self.peer.send(ReadIndex));
             let attempt_deadline = deadline.min(deadline_in(ATTEMPT_TIMEOUT_MS));
-            if let Ok(Ok(Ok(view))) = timeout_at(attempt_deadline, self.peer.send(ReadIndex)).await
-            {
+            if let Ok(Some(Ok(Ok(view)))) = timeout_at(attempt_deadline, attempts.next()).await {
                 // Wait until `StoreService` has published this revision. Watchers must have been sent every change up
                 // to that revision before any client sees the view.
                 return self.read_at_least(view.revision()).await;
