@@ -1,0 +1,135 @@
+"""Attacks by somebody who knows Kubernetes, but not Kagero's code."""
+
+import json
+import time
+
+from attacker import PODS, pod_spec
+from cluster import MAPS
+
+APPS = "/apis/apps/v1/namespaces/default"
+CORE = "/api/v1/namespaces/default"
+UPGRADE = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Protocol: v4.channel.k8s.io\r\n"
+
+
+def named(name, **fields):
+    return {"metadata": {"name": name}} | fields
+
+
+def unread(attacker, path, count, headers="", seconds=8):
+    """Sends a request on each of `count` connections, and reads no answer."""
+    clients = []
+
+    def connect(_):
+        try:
+            client = attacker.connect()
+            client.headers += headers
+            clients.append(client)
+        except OSError:
+            pass
+
+    attacker.repeat(connect, count, threads=4, seconds=seconds)
+    for client in clients:
+        try:
+            client.send("GET", path)
+        except OSError:
+            pass
+    return clients
+
+
+def close(clients):
+    for client in clients:
+        client.answers.close()
+        client.socket.close()
+
+
+def workload(name, replicas, spec=None, **fields):
+    template = {"metadata": {"labels": {"a": name}}, "spec": spec or pod_spec(nodeSelector={"no": "where"})}
+    return named(name, spec={"replicas": replicas, "selector": {"matchLabels": {"a": name}}, "template": template} | fields)
+
+
+def running(attacker, name, command):
+    attacker.must("POST", PODS, named(name, spec=pod_spec(containers=[{"name": "c", "image": "i", "command": ["sh", "-c", command]}])))
+    for _ in range(50):
+        if attacker.must("GET", f"{PODS}/{name}")["status"].get("phase") == "Running":
+            return
+        time.sleep(0.1)
+
+
+def logs(attacker):
+    """Hundreds of readers of logs with many short lines, or with one long line."""
+    running(attacker, "a", "yes '' | head -c 8000000; sleep 600")
+    running(attacker, "b", "head -c 50000000 /dev/zero; sleep 600")
+    time.sleep(1)
+    for path in ["a/log?timestamps=true", "a/log?tailLines=4000000&follow=true", "b/log", "b/log?tailLines=1"]:
+        clients = unread(attacker, f"{PODS}/{path}", 300)
+        time.sleep(2.5)
+        close(clients)
+
+
+def exec_starts(attacker):
+    """Hundreds of exec commands start at once."""
+    running(attacker, "a", "sleep 600")
+    for _ in range(3):
+        clients = unread(attacker, PODS + "/a/exec?stdout=true&command=sleep&command=5", 256, UPGRADE)
+        time.sleep(2.5)
+        close(clients)
+
+
+def unread_objects(attacker):
+    """Thousands of connections ask for one large object many times, and do not read."""
+    attacker.must("POST", MAPS, named("m", data={"a": "x" * 1000000}))
+    clients = unread(attacker, MAPS + "/m?pretty=true", 2500, "Accept: application/yaml, application/json\r\n")
+    for _ in range(6):
+        for client in clients:
+            try:
+                client.send("GET", MAPS + "/m")
+            except OSError:
+                pass
+    time.sleep(4)
+    close(clients)
+
+
+def released_pods(attacker):
+    """A Service and a budget select thousands of pods that are large when decoded. Passes only on nodes with a memory limit."""
+    spec = pod_spec(schedulerName="none", containers=[{"name": "c", "image": "i", "env": [{"name": "a"}] * 1000}])
+    body = json.dumps({"metadata": {"generateName": "p", "labels": {"a": "r"}}, "spec": spec})
+    attacker.repeat(lambda n: attacker.ask("POST", PODS, body), 5000, seconds=16)
+    attacker.must("POST", CORE + "/services", named("s", spec={"selector": {"a": "r"}, "ports": [{"port": 80}]}))
+    attacker.must("POST", "/apis/policy/v1/namespaces/default/poddisruptionbudgets", named("s", spec={"selector": {}, "minAvailable": 1}))
+    time.sleep(4)
+
+
+def crash_loops(attacker):
+    """Hundreds of pods that fail at once, with many containers, and a Job of short pods."""
+    containers = [{"name": f"c{n}", "image": "i", "command": ["/no/such"]} for n in range(30)]
+    attacker.must("POST", APPS + "/replicasets", workload("r", 150, pod_spec(containers=containers)))
+    job = {"parallelism": 100, "completions": 100000, "backoffLimit": 1000000, "template": {"spec": pod_spec(restartPolicy="Never", containers=[{"name": "c", "image": "i", "command": ["true"]}])}}
+    attacker.must("POST", "/apis/batch/v1/namespaces/default/jobs", named("j", spec=job))
+    time.sleep(12)
+
+
+def probes_and_hooks(attacker):
+    """Two hundred containers run a hook, and two probe commands each second."""
+    probe = {"exec": {"command": ["true"]}, "periodSeconds": 1}
+    containers = [{"name": f"c{n}", "image": "i", "command": ["sleep", "30"], "readinessProbe": probe, "livenessProbe": probe, "lifecycle": {"postStart": {"exec": {"command": ["true"]}}}} for n in range(5)]
+    attacker.must("POST", APPS + "/replicasets", workload("r", 40, pod_spec(containers=containers)))
+    time.sleep(10)
+    attacker.ask("DELETE", APPS + "/replicasets/r")
+    time.sleep(3)
+
+
+def aggregated_roles(attacker):
+    """Hundreds of ClusterRoles aggregate thousands of others; thousands of bindings name them."""
+    rbac = "/apis/rbac.authorization.k8s.io/v1"
+    attacker.repeat(lambda n: attacker.ask("POST", rbac + "/clusterroles", {"metadata": {"name": f"s{n}", "labels": {"a": "b"}}, "rules": [{"apiGroups": [""], "resources": [f"r{n}"], "verbs": ["get"]}]}), 900)
+    attacker.repeat(lambda n: attacker.ask("POST", rbac + "/clusterroles", named(f"a{n}", aggregationRule={"clusterRoleSelectors": [{"matchLabels": {"a": "b"}}]})), 1000, seconds=3)
+    attacker.repeat(lambda n: attacker.ask("POST", rbac + "/clusterrolebindings", named(f"b{n}", roleRef={"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": f"a{n % 1000}"}, subjects=[{"kind": "User", "name": "u"}])), 10000, seconds=4)
+    attacker.repeat(lambda n: attacker.ask("GET", MAPS, headers="Impersonate-User: u\r\n"), 2000, threads=100, seconds=3)
+    attacker.repeat(lambda n: attacker.ask("POST", "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", {"spec": {"namespace": "default"}}, headers="Impersonate-User: u\r\n"), 200, threads=30, seconds=3)
+
+
+def many_namespaces(attacker):
+    """Makes thousands of namespaces, and deletes all of them."""
+    attacker.repeat(lambda n: attacker.ask("POST", "/api/v1/namespaces", named(f"n{n}")), 20000, threads=16, seconds=7)
+    attacker.repeat(lambda n: attacker.ask("DELETE", f"/api/v1/namespaces/n{n}"), 20000, threads=16, seconds=7)
+    time.sleep(3)
