@@ -39,7 +39,6 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
                 + object_bytes(format!("runtimeclasses.node.k8s.io//{class}"))
         }
         ("pods", _, Some("resize")) if limit_range_bytes > 0 => EXPENSIVE_READ_BYTES,
-        ("pods", _, Some("eviction")) => bytes_in_namespace("poddisruptionbudgets.policy"),
         ("persistentvolumeclaims", _, None) => total_bytes(view, "storageclasses.storage.k8s.io/"),
         ("ingresses", _, None) => total_bytes(view, "ingressclasses.networking.k8s.io/"),
         _ => 0,

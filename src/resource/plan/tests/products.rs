@@ -22,17 +22,16 @@ fn a_write_that_reads_large_objects_is_expensive() {
     new_pod["spec"]["runtimeClassName"] = json!("default");
     let new_pod = post("pods", new_pod);
     let eviction = request("pods", Some("p/eviction"), Verb::Create(json!({})));
+    assert!(
+        is_expensive(&Cluster::new(), &eviction),
+        "an eviction may read many budgets"
+    );
     let claim = post("persistentvolumeclaims", json!({}));
     for (plural, object, write) in [
         ("priorityclasses", json!({"value": 1}), &new_pod),
         ("runtimeclasses", json!({"handler": "runc"}), &new_pod),
         ("serviceaccounts", json!({}), &new_pod),
         ("storageclasses", storage_object("storageclasses"), &claim),
-        (
-            "poddisruptionbudgets",
-            json!({"spec": {"minAvailable": 1}}),
-            &eviction,
-        ),
     ] {
         let mut cluster = Cluster::new();
         assert!(!is_expensive(&cluster, write), "{plural}");
