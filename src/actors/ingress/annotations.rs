@@ -10,6 +10,9 @@ use kagero_ingress::{AddressRanges, Protocol};
 
 use crate::resource::validate::ingress::{NGINX_PREFIX, restricts_access};
 
+/// The longest reason why an Ingress is closed (refuses all requests), in bytes. The reason may quote a user's text,
+/// and each path has a copy.
+pub(super) const REASON_BYTES_MAX: usize = 512;
 /// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for slow responses and
 /// long polling.
 const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);

@@ -7,8 +7,7 @@ use k8s_openapi::ByteString;
 use kagero_ingress::Users;
 use serde::Deserialize;
 
-use super::annotations::BasicAuthSettings;
-use super::routes::REASON_BYTES_MAX;
+use super::annotations::{BasicAuthSettings, REASON_BYTES_MAX};
 use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
 use crate::resource::limits::without_middle;

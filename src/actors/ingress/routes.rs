@@ -14,7 +14,9 @@ use kagero_ingress::{
     is_remote_address,
 };
 
-use super::annotations::{self, AnnotationSettings, BasicAuthSettings, HttpsRedirect};
+use super::annotations::{
+    self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX,
+};
 use super::passwords::UsersResult;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
@@ -23,9 +25,6 @@ use crate::resource::limits::without_middle;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest reason why an Ingress is closed (refuses all requests), in bytes. The reason may quote a user's text,
-/// and each path has a copy.
-pub(super) const REASON_BYTES_MAX: usize = 512;
 /// The limit for the number of endpoints in the lists of all Service ports together. That many take about 60 MB.
 /// Without a limit, one EndpointSlice of 30 KB with 100 ports would take 6 MB.
 const ALL_ENDPOINTS_MAX: usize = 1_000_000;
