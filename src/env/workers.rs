@@ -74,7 +74,7 @@ impl Pool {
 thread_local! {
     /// Whether this thread is inside `catch_panic`.
     static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
-    /// For whom this thread works now. See `with_owner`.
+    /// The address or user of the client whose work this thread is doing. `with_owner` sets it.
     static OWNER: RefCell<Option<Rc<str>>> = const { RefCell::new(None) };
 }
 

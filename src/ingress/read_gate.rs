@@ -31,7 +31,7 @@ pub(crate) struct ReadGate(Arc<Mutex<GateState>>);
 #[derive(Debug, Default)]
 struct GateState {
     /// HTTP/1 connections have no limit, for two reasons. hyper reads an HTTP/1 body only on demand. And after an
-    /// upgrade nobody calls `start_poll`, so the limit per poll would block the connection forever.
+    /// upgrade `start_poll` is no longer called, so the limit per poll would block the connection forever.
     is_http1: bool,
     bytes_read: u64,
     /// The value of `bytes_read` when the current poll of the connection began.

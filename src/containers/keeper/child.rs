@@ -78,7 +78,7 @@ pub(super) struct Child {
     pub(super) client: Option<Wire>,
     /// The clients that wait for the container's end. Their connections close when this `Child` is dropped.
     pub(super) waiters: Vec<Wire>,
-    /// Why the start failed. The client is told when the process has ended.
+    /// Why the start failed. The keeper sends this to the client after the process has ended.
     pub(super) failure: Option<Failure>,
     /// Whether an earlier keeper started the container.
     pub(super) is_adopted: bool,
