@@ -1,13 +1,12 @@
 """Attacks with many requests at once. Each request alone is harmless."""
 
 import json
-import socket
 import time
 
 from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy
 from admission import rule as admission_rule
 from attacker import MERGE_PATCH
-from cluster import MAPS, Client, api, expect, until
+from cluster import MAPS, expect, until
 from judge import WAIT_SECONDS_MAX
 from rights import AS_EVE, EVE, RBAC, grant, rule
 
@@ -44,13 +43,6 @@ def expect_fast(what, action):
     expect(seconds < WAIT_SECONDS_MAX, f"{what} took too long")
 
 
-def read_from_another_address(attacker):
-    client = Client.__new__(Client)
-    client.socket = attacker.cluster.tls.wrap_socket(socket.create_connection(api(attacker.leader), source_address=("127.0.0.2", 0)))
-    client.answers, client.headers = client.socket.makefile("rb"), "Host: localhost\r\n"
-    client.must("GET", MAPS)
-
-
 def create_template(attacker):
     """Creates an object that is just small enough to be handled on the shared thread."""
     containers = [{"name": f"c{n}", "image": "i", "env": [{"name": "a"}] * 750} for n in range(3)]
@@ -62,7 +54,6 @@ def busy_readers(attacker):
     create_template(attacker)
     clients = connections(attacker, 3_500, "Accept: application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1\r\n")
     send_on_all(clients, 6, "GET", f"{TEMPLATES}/t?resourceVersion=0")
-    expect_fast("a new connection", lambda: read_from_another_address(attacker))
     time.sleep(7)
 
 

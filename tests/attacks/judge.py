@@ -11,7 +11,7 @@ import traceback
 from pathlib import Path
 
 from attacker import Attacker
-from cluster import MAPS, NODES, Broken, Cluster
+from cluster import MAPS, NODES, Broken, Client, Cluster
 
 # The quota of a machine with 1.5 GB, and what a node may then take.
 STATE_QUOTA, MEMORY_MB_MAX = "128Mi", 1_000
@@ -22,6 +22,8 @@ ATTACK_SECONDS_MAX = 90
 # Controllers and agents act after the last request.
 AFTER_SECONDS = 2
 PAUSE_SECONDS = 0.1
+# The attacker's address is 127.0.0.1.
+OTHER_ADDRESS = "127.0.0.2"
 NO_ATTACKS = ["attacker", "judge"]
 
 
@@ -29,7 +31,7 @@ class Bystander:
     """Another client of one node, in a process of its own. It reads and writes a small object, and notes its longest waits."""
 
     def __init__(self, cluster, node):
-        self.node = node
+        self.node, self.tls = node, cluster.tls
         # When the current request began, the longest read, and the longest write.
         self.figures = multiprocessing.Array("d", [time.monotonic(), 0, 0], lock=False)
         client = cluster.client(node)
@@ -51,8 +53,7 @@ class Bystander:
             self.figures[1 + is_write] = max(self.figures[1 + is_write], time.monotonic() - self.figures[0])
             time.sleep(PAUSE_SECONDS)
 
-    @staticmethod
-    def ask(client, *request):
+    def ask(self, client, *request):
         try:
             return client.ask(*request)[0]
         except (OSError, Broken):
@@ -63,6 +64,16 @@ class Bystander:
         waiting = time.monotonic() - self.figures[0] - PAUSE_SECONDS
         self.process.kill()
         return max(self.figures[1], waiting), self.figures[2]
+
+
+class NewBystander(Bystander):
+    """A bystander that opens a new connection for each request, as kubectl does. It has its own address."""
+
+    def ask(self, _client, *request):
+        try:
+            return super().ask(Client(self.node, self.tls, source=OTHER_ADDRESS), *request)
+        except OSError:
+            return 0
 
 
 def peak_mb(process_id):
@@ -84,7 +95,7 @@ def harms(attack):
         cluster.flags += ["--state-quota", STATE_QUOTA]
         cluster.start()
         terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
-        bystanders = [Bystander(cluster, node) for node in NODES]
+        bystanders = [Bystander(cluster, node) for node in NODES] + [NewBystander(cluster, cluster.leader())]
         attacking = multiprocessing.Process(target=attack_in_process, args=(attack, cluster))
         attacking.start()
         end = time.monotonic() + ATTACK_SECONDS_MAX

@@ -57,8 +57,8 @@ def stranger():
 class Client:
     """One connection to a node's API, which is never opened again."""
 
-    def __init__(self, node, tls, token=None):
-        plain = socket.create_connection(api(node), WAIT_SECONDS)
+    def __init__(self, node, tls, token=None, source=None):
+        plain = socket.create_connection(api(node), WAIT_SECONDS, source and (source, 0))
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket = tls.wrap_socket(plain) if tls else plain
         self.answers = self.socket.makefile("rb")
