@@ -6,15 +6,16 @@ import os
 import re
 import signal
 import sys
+import tempfile
 import time
 import traceback
 from pathlib import Path
 
 from attacker import Attacker
-from cluster import MAPS, NODES, Broken, Client, Cluster
+from cluster import MAPS, NODES, Broken, Client, Cluster, run
 
-# The quota of a machine with 1.5 GB, and what a node may then take.
-STATE_QUOTA, MEMORY_MB_MAX = "128Mi", 1_000
+# The memory of the machine that the nodes see, and what a node may take of it. The state quota is a twelfth: 128 MiB.
+MACHINE_MIB, MEMORY_MB_MAX = 1_536, 1_000
 # Protects the machine that runs the attacks.
 MEMORY_MB_KILL = 3_000
 WAIT_SECONDS_MAX = 2
@@ -28,12 +29,12 @@ NO_ATTACKS = ["attacker", "judge"]
 
 
 class Bystander:
-    """Another client of one node, in a process of its own. It reads and writes a small object, and notes its longest waits."""
+    """Another client of one node, in a process of its own. It reads and writes a small object, and notes its longest wait."""
 
     def __init__(self, cluster, node):
         self.node, self.tls = node, cluster.tls
-        # When the current request began, the longest read, and the longest write.
-        self.figures = multiprocessing.Array("d", [time.monotonic(), 0, 0], lock=False)
+        self.request_began = multiprocessing.Value("d", time.monotonic(), lock=False)
+        self.longest_wait = multiprocessing.Value("d", 0, lock=False)
         client = cluster.client(node)
         self.process = multiprocessing.Process(target=self.watch, args=(cluster, client, client.create("0" * 256)), daemon=True)
         self.process.start()
@@ -41,7 +42,7 @@ class Bystander:
     def watch(self, cluster, client, name):
         for number in range(sys.maxsize):
             is_write = number % 2
-            self.figures[0] = time.monotonic()
+            self.request_began.value = time.monotonic()
             body = f'{{"metadata":{{"name":"{name}"}},"data":{{"a":"{number:0256}"}}}}'
             # A refusal that clients repeat by themselves counts as waiting. An administrator can cause the others on purpose.
             while (code := self.ask(client, "PUT" if is_write else "GET", f"{MAPS}/{name}", body * is_write)) in (0, 429, 503, 504):
@@ -50,7 +51,7 @@ class Bystander:
                     client = client if code else cluster.client(self.node)
                 except OSError:
                     pass  # the next request fails too
-            self.figures[1 + is_write] = max(self.figures[1 + is_write], time.monotonic() - self.figures[0])
+            self.longest_wait.value = max(self.longest_wait.value, time.monotonic() - self.request_began.value)
             time.sleep(PAUSE_SECONDS)
 
     def ask(self, client, *request):
@@ -60,10 +61,10 @@ class Bystander:
             return 0
 
     def stop(self):
-        """Returns the longest read and the longest write, in seconds. A request that still waits counts as a read."""
-        waiting = time.monotonic() - self.figures[0] - PAUSE_SECONDS
+        """Returns the longest wait in seconds. A request that still waits counts too."""
+        waiting = time.monotonic() - self.request_began.value - PAUSE_SECONDS
         self.process.kill()
-        return max(self.figures[1], waiting), self.figures[2]
+        return max(self.longest_wait.value, waiting)
 
 
 class NewBystander(Bystander):
@@ -92,7 +93,6 @@ def attack_in_process(attack, cluster):
 def harms(attack):
     """Runs one attack, prints its figures, and returns what went wrong."""
     with Cluster() as cluster:
-        cluster.flags += ["--state-quota", STATE_QUOTA]
         cluster.start()
         terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
         bystanders = [Bystander(cluster, node) for node in NODES] + [NewBystander(cluster, cluster.leader())]
@@ -107,16 +107,16 @@ def harms(attack):
             if not attacking.is_alive():
                 end = min(end, time.monotonic() + AFTER_SECONDS)
             time.sleep(PAUSE_SECONDS)
-        read, write = map(max, zip(*(bystander.stop() for bystander in bystanders)))
+        waits = [bystander.stop() for bystander in bystanders]
         attacking.kill()
-        print(f"  another client's longest read {read:.2f} s, write {write:.2f} s; memory {list(peaks.values())} MB")
+        print(f"  another client's longest wait at each node {[round(wait, 2) for wait in waits[:-1]]} s, on new connections {waits[-1]:.2f} s; memory {list(peaks.values())} MB")
         logs = "".join(log.read_text(errors="replace") for log in cluster.folder.glob("*.log"))
         if folder := os.environ.get("LOGS"):
             Path(folder, f"{attack.__name__}.log").write_text(logs)
         checks = [
             (alive != NODES, "a node ended"),
             ("panicked" in logs, f"a panic: {logs[max(0, logs.find('panicked')):][:300]}"),
-            (max(read, write) > WAIT_SECONDS_MAX, f"another client waited more than {WAIT_SECONDS_MAX} s"),
+            (max(waits) > WAIT_SECONDS_MAX, f"another client waited more than {WAIT_SECONDS_MAX} s"),
             (max(peaks.values()) > MEMORY_MB_MAX, f"a node took more than {MEMORY_MB_MAX} MB"),
             (alive == NODES and attacking.exitcode != 0, "the attack did not finish, so it proves nothing"),
         ]
@@ -135,7 +135,16 @@ def attacks(names):
         yield from found or sys.exit(f"there is no attack {name}")
 
 
+def show_small_machine():
+    """Replaces /proc/meminfo in this mount namespace, which `run` made. Nodes derive their limits from that file."""
+    text = re.sub(r"^(Mem\w+:).*", rf"\1 {MACHINE_MIB * 1_024} kB", Path("/proc/meminfo").read_text(), flags=re.MULTILINE)
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(text, end="", file=file, flush=True)
+        run("mount", "--bind", file.name, "/proc/meminfo")
+
+
 def main():
+    show_small_machine()
     failed, chosen = [], list(attacks(sys.argv[1:]))
     for name, attack in chosen:
         print(name)

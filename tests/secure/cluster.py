@@ -80,10 +80,10 @@ class Client:
         code, head = self.head()
         if length := re.search(rb"content-length: (\d+)", head):
             return code, self.answers.read(int(length[1]))
-        answer = b""
+        pieces = []
         while piece := self.answers.read(int(self.answers.readline(), 16) + 2)[:-2]:
-            answer += piece
-        return code, answer
+            pieces.append(piece)
+        return code, b"".join(pieces)
 
     def must(self, method, path, body=""):
         code, answer = self.ask(method, path, body)
