@@ -19,7 +19,7 @@ use serde::Deserialize;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
-use super::volumes::run_blocking;
+use super::volumes::run_blocking_with_permit;
 
 /// How often a followed log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,13 +37,7 @@ static READ_PERMITS: Semaphore = Semaphore::const_new(READING_THREADS_MAX);
 pub(super) async fn read_in_turn<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    // The semaphore is never closed. The thread keeps the permit, because it continues if this future is dropped.
-    let permit = READ_PERMITS.acquire().await;
-    run_blocking(move || {
-        let _permit = permit;
-        read()
-    })
-    .await
+    run_blocking_with_permit(&READ_PERMITS, read).await
 }
 
 /// The format of a file's entries, one per line.

@@ -22,6 +22,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::fs::statvfs;
+use tokio::sync::Semaphore;
 
 pub use self::errors::{RemoveError, VolumeError};
 use super::trees;
@@ -324,6 +325,20 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 ) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.expect("the work does not panic, and its caller ends before the runtime")
+}
+
+/// Like [`run_blocking`], but first waits for one of `permits`. This limits the number of threads.
+pub(super) async fn run_blocking_with_permit<T: Send + 'static>(
+    permits: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let permit = permits.acquire().await.expect("nothing closes a semaphore");
+    // The thread keeps the permit, because it continues if this future is dropped.
+    run_blocking(move || {
+        let _permit = permit;
+        work()
+    })
+    .await
 }
 
 /// Creates a directory with this mode, or sets the mode of an existing one.

@@ -17,7 +17,7 @@ use super::cgroup::Cgroups;
 use super::proc::{Process, exit_code};
 use crate::env::exec::{CommandIo, Exec, ExecError, ExecSpec};
 use crate::env::native::{non_blocking, resizer};
-use crate::env::volumes::run_blocking;
+use crate::env::volumes::run_blocking_with_permit;
 
 /// How many threads start commands at once. Hundreds of clients may ask together, and Raft's thread must still get the
 /// CPU.
@@ -36,10 +36,8 @@ pub(super) async fn start(
     cgroups: Cgroups,
     spec: &ExecSpec,
 ) -> Result<Exec, ExecError> {
-    let permit = START_PERMITS.acquire().await.map_err(engine_error)?;
     let (id, owned_spec) = (id.to_owned(), spec.clone());
-    let spawned = run_blocking(move || {
-        let _permit = permit;
+    let spawned = run_blocking_with_permit(&START_PERMITS, move || {
         spawn(main_process, &id, cgroups, &owned_spec)
     });
     let (mut running, terminal) = spawned.await?;
