@@ -20,8 +20,15 @@ const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// Removes the fields that the schema does not have. Returns a message for each removed field.
 pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
     let mut pruner = Pruner::default();
-    pruner.prune_members(object, Some(schema), schema.preserves_unknown);
+    pruner.prune_members(object, Some(schema), schema.preserves_unknown, Level::Root);
     pruner.messages
+}
+
+/// Where a JSON object is in a custom resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Level {
+    Root,
+    Nested,
 }
 
 #[derive(Default)]
@@ -30,8 +37,6 @@ struct Pruner {
     path: String,
     /// One message for each unknown field that was removed.
     messages: Vec<String>,
-    /// False only before the first object, which is the root.
-    has_passed_root: bool,
 }
 
 impl Pruner {
@@ -46,7 +51,7 @@ impl Pruner {
         let keeps_unknown =
             array_keeps_unknown || schema.is_some_and(|schema| schema.preserves_unknown);
         match value {
-            Value::Object(_) => self.prune_members(value, schema, keeps_unknown),
+            Value::Object(_) => self.prune_members(value, schema, keeps_unknown, Level::Nested),
             Value::Array(items) => {
                 let schema = schema.and_then(|schema| schema.items.as_deref());
                 for (at, item) in items.iter_mut().enumerate() {
@@ -63,11 +68,17 @@ impl Pruner {
     }
 
     /// Removes unknown fields from a JSON object. The root and embedded Kubernetes objects keep [`COMMON_FIELDS`].
-    fn prune_members(&mut self, object: &mut Value, schema: Option<&Schema>, keeps_unknown: bool) {
+    fn prune_members(
+        &mut self,
+        object: &mut Value,
+        schema: Option<&Schema>,
+        keeps_unknown: bool,
+        level: Level,
+    ) {
         let Value::Object(members) = object else {
             return;
         };
-        let is_root = !std::mem::replace(&mut self.has_passed_root, true);
+        let is_root = level == Level::Root;
         let is_embedded = !is_root && schema.is_some_and(|schema| schema.embedded);
         members.retain(|name, value| {
             if (is_root || is_embedded) && COMMON_FIELDS.contains(&name.as_str()) {
