@@ -1,7 +1,13 @@
 //! Estimates how many bytes of other objects a write reads, such as quotas, PriorityClasses or its Namespace.
 
+use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota, ServiceAccount};
+use k8s_openapi::api::networking::v1::IngressClass;
+use k8s_openapi::api::scheduling::v1::PriorityClass;
+use k8s_openapi::api::storage::v1::StorageClass;
+
 use super::EXPENSIVE_WORK_BYTES;
 use super::admission::container_count;
+use crate::resource::cache::{Cached, Partial};
 use crate::resource::request::{Request, Verb};
 use crate::resource::schema::json::non_empty_str;
 use crate::store::View;
@@ -18,13 +24,14 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
     };
     let object_bytes = |key: String| view.get(&key).map_or(0, |record| record.value.len());
     let bytes_in_namespace = |prefix: &str| total_bytes(view, &format!("{prefix}/{namespace}/"));
+    let bytes_in_cluster = |prefix: &str| total_bytes(view, &format!("{prefix}/"));
     let (limit_range_bytes, subresource) = (
-        bytes_in_namespace("limitranges"),
+        bytes_in_namespace(Partial::<LimitRange>::PREFIX),
         request.subresource.as_deref(),
     );
-    let mut bytes = limit_range_bytes + bytes_in_namespace("resourcequotas");
+    let mut bytes = limit_range_bytes + bytes_in_namespace(ResourceQuota::PREFIX);
     if subresource != Some("status") {
-        bytes += object_bytes(format!("namespaces//{namespace}"));
+        bytes += object_bytes(format!("{}//{namespace}", Namespace::PREFIX));
     }
     bytes += match (&*request.resource.plural, &request.verb, subresource) {
         ("pods", Verb::Create(pod), None) => {
@@ -34,13 +41,13 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
                 .unwrap_or("default");
             let class = spec_field("runtimeClassName").unwrap_or_default();
             limit_range_bytes * container_count(pod)
-                + total_bytes(view, "priorityclasses.scheduling.k8s.io/")
-                + object_bytes(format!("serviceaccounts/{namespace}/{account}"))
+                + bytes_in_cluster(PriorityClass::PREFIX)
+                + object_bytes(format!("{}/{namespace}/{account}", ServiceAccount::PREFIX))
                 + object_bytes(format!("runtimeclasses.node.k8s.io//{class}"))
         }
         ("pods", _, Some("resize")) if limit_range_bytes > 0 => EXPENSIVE_READ_BYTES,
-        ("persistentvolumeclaims", _, None) => total_bytes(view, "storageclasses.storage.k8s.io/"),
-        ("ingresses", _, None) => total_bytes(view, "ingressclasses.networking.k8s.io/"),
+        ("persistentvolumeclaims", _, None) => bytes_in_cluster(StorageClass::PREFIX),
+        ("ingresses", _, None) => bytes_in_cluster(IngressClass::PREFIX),
         _ => 0,
     };
     if bytes < EXPENSIVE_READ_BYTES {
