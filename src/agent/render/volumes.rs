@@ -18,7 +18,7 @@ use super::super::maps::Data;
 use super::super::types::{File, HostPathType, Mount, MountSource, Volume, VolumeContent};
 use super::env::Budget;
 use super::expand::expand;
-use super::{ConfigError, Context, field, server};
+use super::{ConfigError, Context, field, file_servers};
 use crate::resource::account_token::token_key;
 use crate::resource::cache::pods::pod_level_resources;
 use crate::resource::cache::storage::{self, ClaimReference};
@@ -33,11 +33,11 @@ const MODE_DEFAULT: i32 = 0o644;
 /// Renders the volumes that the runtime must create for a pod, or says why that is impossible now. Also returns how
 /// many bytes were rendered.
 pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usize) {
-    let mut budget = FILES_BYTES_MAX;
-    let rendered = render_all(context, &mut budget);
+    let mut pod_files = PodFiles::default();
+    let rendered = render_all(context, &mut pod_files);
     let all = context.spec().volumes.iter().flatten();
     let decoded_bytes: usize = all.map(|volume| bound_volume_bytes(context, volume)).sum();
-    (rendered, FILES_BYTES_MAX - budget + decoded_bytes)
+    (rendered, pod_files.bytes + decoded_bytes)
 }
 
 /// The encoded size of the PersistentVolume behind `volume`; 0 if `volume` uses no claim. The size counts as rendering
@@ -48,7 +48,7 @@ fn bound_volume_bytes(context: &Context<'_>, volume: &PodVolume) -> usize {
     data.map_or(0, |data| data.bytes())
 }
 
-fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, ConfigError> {
+fn render_all(context: &Context<'_>, pod_files: &mut PodFiles) -> Result<Vec<Volume>, ConfigError> {
     let security = context.spec().security_context.as_ref();
     let group = security.and_then(|security| security.fs_group);
     let group =
@@ -60,7 +60,7 @@ fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, 
         Ok(Volume {
             name: volume.name.clone(),
             group,
-            content: content(context, volume, group, budget)?,
+            content: content(context, volume, group, pod_files)?,
         })
     });
     rendered.collect()
@@ -71,7 +71,7 @@ fn content(
     context: &Context<'_>,
     volume: &PodVolume,
     group: Option<u32>,
-    budget: &mut usize,
+    pod_files: &mut PodFiles,
 ) -> Result<VolumeContent, ConfigError> {
     if let Some(source) = &volume.host_path {
         return Ok(VolumeContent::HostPath {
@@ -88,9 +88,11 @@ fn content(
                 kind: host_path_type(&source)?,
                 path: source.path,
             }),
-            (.., Some(source)) => Ok(server::nfs(&source, options)),
+            (.., Some(source)) => Ok(file_servers::nfs(&source, options)),
             _ => {
-                let csi_content = spec.csi.map(|source| server::csi(&source, options, group));
+                let csi_content = spec
+                    .csi
+                    .map(|source| file_servers::csi(&source, options, group));
                 let csi_content = csi_content.transpose()?.flatten();
                 csi_content.ok_or_else(|| ConfigError::Volume(volume.name.clone()))
             }
@@ -105,11 +107,11 @@ fn content(
         });
     }
     if let Some(source) = &volume.nfs {
-        return Ok(server::nfs(source, Vec::new()));
+        return Ok(file_servers::nfs(source, Vec::new()));
     }
     let mut files = FileCollector {
         volume: &volume.name,
-        budget,
+        pod_files,
         entries: Vec::new(),
     };
     if let Some(source) = &volume.config_map {
@@ -181,12 +183,32 @@ impl<'a> KeySelection<'a> {
     }
 }
 
+/// What the volumes of one pod share while they are rendered.
+#[derive(Default)]
+struct PodFiles {
+    /// The size of all files so far; at most [`FILES_BYTES_MAX`].
+    bytes: usize,
+    /// The value of each `fieldRef` so far, by its path. A thousand files may show the same long list of annotations,
+    /// and formatting the list is much slower than copying it.
+    field_values: BTreeMap<String, Bytes>,
+}
+
+impl PodFiles {
+    fn field_value(&mut self, context: &Context<'_>, path: &str) -> Result<Bytes, ConfigError> {
+        if let Some(value) = self.field_values.get(path) {
+            return Ok(value.clone());
+        }
+        let value = Bytes::from(field::field(context, path)?);
+        self.field_values.insert(path.to_owned(), value.clone());
+        Ok(value)
+    }
+}
+
 /// Collects the files of one volume. Each file is counted before it is copied, so that the size limit also bounds
 /// memory use.
 struct FileCollector<'a> {
     volume: &'a str,
-    /// How many more bytes the files of this pod may take.
-    budget: &'a mut usize,
+    pod_files: &'a mut PodFiles,
     entries: Vec<File>,
 }
 
@@ -198,9 +220,10 @@ impl FileCollector<'_> {
         }
         check_depth(path)?;
         let bytes = content.len().max(1).next_multiple_of(FILE_BYTES_MIN);
-        let remaining = self.budget.checked_sub(bytes);
-        *self.budget =
-            remaining.ok_or_else(|| ConfigError::FilesTooLarge(self.volume.to_owned()))?;
+        if self.pod_files.bytes + bytes > FILES_BYTES_MAX {
+            return Err(ConfigError::FilesTooLarge(self.volume.to_owned()));
+        }
+        self.pod_files.bytes += bytes;
         self.entries.push(File {
             path: path.to_owned(),
             mode: u32::try_from(mode).unwrap_or_default() & 0o777,
@@ -268,13 +291,13 @@ impl FileCollector<'_> {
     ) -> Result<(), ConfigError> {
         for item in items {
             let value = if let Some(reference) = &item.field_ref {
-                field::field(context, &reference.field_path)?
+                self.pod_files.field_value(context, &reference.field_path)?
             } else if let Some(reference) = &item.resource_field_ref {
-                field::resource(context, None, reference)?
+                field::resource(context, None, reference)?.into()
             } else {
-                String::new()
+                Bytes::new()
             };
-            self.add(&item.path, item.mode.unwrap_or(mode), value.as_bytes())?;
+            self.add(&item.path, item.mode.unwrap_or(mode), &value)?;
         }
         Ok(())
     }
