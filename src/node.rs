@@ -32,7 +32,7 @@ use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::RaftPeer;
 use crate::actors::recovery::{Dependencies, RecoveryCoordinator};
-use crate::actors::registry::desk::ImageService;
+use crate::actors::registry::image_service::ImageService;
 use crate::actors::server::{self, PeerRouter};
 use crate::actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
 use crate::actors::worker::session::assigning::IsDrained;
@@ -47,9 +47,9 @@ use crate::raft::{self, ClusterId, PeerId, Role};
 use crate::resource::PodSecurity;
 use crate::store::{HistoryBounds, View};
 
+mod background;
 mod consensus;
 mod contact;
-mod keepers;
 mod registry;
 
 use consensus::{Consensus, OutboundActors};
@@ -277,10 +277,10 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let images = registry::start(&env, &options, &actors).await?;
     let peer_router = actors.peer_router(&env, id, contact, images);
     tokio::task::spawn_local(server::serve(peer_listener, peer_router));
-    keepers::start_folders(&env, &options.name, &actors.store_service);
+    background::start_folders(&env, &options.name, &actors.store_service);
     let has_unsaved_volumes =
-        keepers::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
-    keepers::start_pod_network(&actors, &env, &options.name, id);
+        background::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
+    background::start_pod_network(&actors, &env, &options.name, id);
     let (audit, login) = (options.audit.clone(), options.login.clone());
     actors.serve_ingresses(&env, options, id, &registry)?;
     let proxy = ApiProxy::new(
@@ -428,7 +428,7 @@ impl NodeActors {
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.start();
         let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
-        let partial_view = keepers::start_follower(env, &joiner, &cluster_view, &cluster_id);
+        let partial_view = background::start_follower(env, &joiner, &cluster_view, &cluster_id);
         let clients = (joiner.clone(), rpc_client.clone());
         let views = (cluster_view.clone(), partial_view.clone());
         let (leader_session, agent) = start_agent(env, info, boot_id, id, clients, views);
@@ -448,8 +448,8 @@ impl NodeActors {
             unattended: options.auto_recover,
         })
         .start();
-        keepers::watch_termination(env, contact, (&leader_session, &membership), &cluster_view);
-        keepers::start_signers(env, cluster_view.clone(), &store_service);
+        background::watch_termination(env, contact, (&leader_session, &membership), &cluster_view);
+        background::start_signers(env, cluster_view.clone(), &store_service);
         Ok(Self {
             peer,
             store_service,

@@ -1,5 +1,6 @@
-//! Our versions of Kubernetes' conformance tests that need only the API; each is named after the original. Tests that
-//! run a pod are in `conformance_pods`, and tests of watches and long lists are in `http_lists`.
+//! Our versions of Kubernetes' conformance tests that need only the API. A test has the name of the original, or names
+//! the original in a `Conformance:` line. Tests that run a pod are in `conformance_pods`, and tests of watches and long
+//! lists are in `http_lists`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -103,7 +104,8 @@ async fn assert_lifecycle(uri: &str, object: Value) {
 
 /// Generates one test of [`assert_lifecycle`] for each row: the test's name, the collection's URI, and the object.
 macro_rules! lifecycles {
-    ($($test:ident: $uri:expr, $object:tt;)*) => {$(
+    ($($(#[$doc:meta])* $test:ident: $uri:expr, $object:tt;)*) => {$(
+        $(#[$doc])*
         #[actix::test]
         async fn $test() {
             assert_lifecycle(&$uri, json!($object)).await;
@@ -120,14 +122,17 @@ lifecycles! {
     csi_inline_pod_api: PODS, {"spec": {
         "containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "csi": {"driver": "example.com/d"}}],
     }};
-    configmap_lifecycle_and_configmap_update: CONFIG_MAPS, {"data": {"k": "v"}};
+    /// Conformance: `configmap-lifecycle`, `configmap-update`.
+    config_maps_can_be_created_changed_and_deleted: CONFIG_MAPS, {"data": {"k": "v"}};
     secret_patch: SECRETS, {"data": {"k": "dg=="}};
-    core_events_lifecycle_and_core_events_delete_many: format!("{DEFAULT_NAMESPACE}/events"), {
+    /// Conformance: `core-events-lifecycle`, `core-events-delete-many`.
+    core_events_can_be_created_changed_and_deleted: format!("{DEFAULT_NAMESPACE}/events"), {
         "involvedObject": {"kind": "Pod", "namespace": "default", "name": "p"}, "reason": "r", "message": "m", "type": "Normal",
     };
     lease_api: "/apis/coordination.k8s.io/v1/namespaces/default/leases", {"spec": {"holderIdentity": "h", "leaseDurationSeconds": 30}};
     node_lifecycle: "/api/v1/nodes", {"spec": {"podCIDR": "10.1.0.0/24"}};
-    pod_update_label_and_pod_delete_many: PODS, {"spec": {"containers": [{"name": "c", "image": "i"}]}};
+    /// Conformance: `pod-update-label`, `pod-delete-many`.
+    pods_can_be_created_changed_and_deleted: PODS, {"spec": {"containers": [{"name": "c", "image": "i"}]}};
 }
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
@@ -142,9 +147,9 @@ fn volume_and_claim() -> [(&'static str, Value); 2] {
     [(VOLUMES, volume), (CLAIMS, claim)]
 }
 
-/// PersistentVolumes and their claims can be created, listed, changed and deleted.
+/// Conformance: `pv-pvc-lifecycle`.
 #[actix::test]
-async fn pv_pvc_lifecycle() {
+async fn volumes_and_claims_can_be_created_listed_changed_and_deleted() {
     for (uri, object) in volume_and_claim() {
         assert_lifecycle(uri, object).await;
     }
@@ -171,9 +176,9 @@ async fn assert_status_writes(uri: &str, mut object: Value, first: Value, second
     );
 }
 
-/// The status of a PersistentVolume and of a claim can be patched and updated.
+/// Conformance: `pv-pvc-status`.
 #[actix::test]
-async fn pv_pvc_status() {
+async fn the_status_of_volumes_and_claims_can_be_patched_and_updated() {
     let [(volumes, volume), (claims, claim)] = volume_and_claim();
     let (first, second) = (
         json!({"reason": "r", "message": "m"}),
@@ -244,8 +249,10 @@ empty_keys! {
 }
 
 /// A Namespace can be updated and patched, and `/finalize` adds and removes a finalizer.
+///
+/// Conformance: `namespace-update`, `namespace-patch`, `namespace-finalizer`.
 #[actix::test]
-async fn namespace_update_and_namespace_patch_and_namespace_finalizer() {
+async fn a_namespace_and_its_finalizers_can_be_changed() {
     let (_backend, api) = start().await;
     let mut namespace = get(&api, DEFAULT_NAMESPACE).await.json();
     namespace["metadata"]["labels"]["updated"] = json!("yes");
@@ -302,8 +309,10 @@ async fn namespace_status() {
 }
 
 /// Strict field validation refuses unknown and duplicate fields in the spec, and unknown fields in the metadata.
+///
+/// Conformance: `strict-typed-unknown-duplicate`, `strict-typed-unknown-metadata`.
 #[actix::test]
-async fn strict_typed_unknown_duplicate_and_strict_typed_unknown_metadata() {
+async fn strict_validation_refuses_unknown_and_duplicate_fields() {
     let (_backend, api) = start().await;
     let rejection_message = async |extra_metadata: &str, extra_spec: &str| {
         let labels = r#"{"app": "a"}"#;
@@ -367,8 +376,10 @@ async fn server_version() {
 }
 
 /// A client that accepts only a Table gets 406 from a resource that has no table format.
+///
+/// Conformance: `table-not-acceptable`.
 #[actix::test]
-async fn table_not_acceptable() {
+async fn a_request_for_a_table_fails_if_the_resource_has_no_table_format() {
     let (_backend, api) = start().await;
     let review = json!({"spec": {"resourceAttributes": {"verb": "get", "resource": "pods"}}});
     let post = |accept: &'static str| {

@@ -102,8 +102,10 @@ fn kubectl_manages_a_deployment() {
 }
 
 /// No node has a taint. The APIs of all nodes give the same answers, and a watch receives the changes.
+///
+/// Conformance: `two-schedulable-nodes`.
 #[test]
-fn two_schedulable_nodes() {
+fn all_nodes_are_schedulable_and_serve_the_same_api() {
     let dev = cluster_with_web(3);
     for node in dev.get(&["nodes"])["items"].as_array().unwrap() {
         assert!(node["spec"]["taints"].is_null(), "{node}");

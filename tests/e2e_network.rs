@@ -1,13 +1,10 @@
 //! Tests pods, Services and DNS with real requests, on machines that have their own network namespaces. Needs root.
 //!
-//! Some checks are named after a Kubernetes conformance test; they verify the same behaviour as that test. Many checks
-//! share a cluster, because starting a cluster takes most of the time. Faster tests cover the kernel's rules
-//! (`src/pod_network/tests`) and the content of the rules (`src/actors/services`).
+//! Many checks share a cluster, because starting a cluster takes most of the time. Faster tests cover the kernel's
+//! rules (`src/pod_network/tests`) and the content of the rules (`src/actors/services`).
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
-#[path = "e2e_network/bad_days.rs"]
-mod bad_days;
 #[path = "dev/mod.rs"]
 mod dev;
 #[path = "e2e_network/families.rs"]
@@ -16,6 +13,8 @@ mod families;
 mod figures;
 #[path = "e2e_network/ingress.rs"]
 mod ingress;
+#[path = "e2e_network/machine_problems.rs"]
+mod machine_problems;
 #[path = "network_lab/mod.rs"]
 mod network_lab;
 #[path = "pebble/mod.rs"]
@@ -247,7 +246,9 @@ fn all_pod_names() -> BTreeSet<String> {
 }
 
 /// A pod can resolve a Service by each shortened form of its name, and finds its SRV record.
-fn dns_partial_names(lab: &Lab) {
+///
+/// Conformance: `dns-partial-names`.
+fn a_service_resolves_by_its_short_names(lab: &Lab) {
     for name in [
         "web",
         "web.default",
@@ -266,7 +267,9 @@ fn dns_partial_names(lab: &Lab) {
 }
 
 /// A pod with `hostname` and `subdomain` has a DNS name, and this name is in the pod's `/etc/hosts`.
-fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
+///
+/// Conformance: `dns-pod-hostname`, `dns-pod-subdomain`, `dns-etc-hosts`.
+fn a_pod_with_hostname_and_subdomain_has_a_dns_name(lab: &Lab) {
     for pod in PODS {
         for name in [
             format!("{pod}.peers"),
@@ -280,8 +283,8 @@ fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
     }
 }
 
-/// The cluster's names resolve in the same way over UDP and TCP.
-fn dns_cluster(lab: &Lab) {
+/// Conformance: `dns-cluster`.
+fn cluster_names_resolve_in_the_same_way_over_udp_and_tcp(lab: &Lab) {
     let name = "kubernetes.default.svc.cluster.local";
     let printed = lab.run_in("pod-1", &format!("nslookup {name}")).unwrap();
     assert!(printed.contains("10.43.0.1"), "{printed}");
@@ -312,8 +315,8 @@ fn dns_records(lab: &Lab, record_type: &str, name: &str) -> String {
     })
 }
 
-/// Checks the DNS records of a headless Service and of an ordinary one.
-fn dns_services(lab: &Lab) {
+/// Conformance: `dns-services`.
+fn headless_and_ordinary_services_have_dns_records(lab: &Lab) {
     let pods = lab.get(1, "pods -l app=web").unwrap();
     let pods = pods["items"].as_array().unwrap().iter();
     let pods = pods.map(|pod| pod["status"]["podIP"].as_str().unwrap().to_owned());
@@ -340,7 +343,9 @@ fn dns_services(lab: &Lab) {
 
 /// An ExternalName Service has a CNAME record that follows the Service's changes. As a ClusterIP Service, it gets an A
 /// record.
-fn dns_externalname(lab: &Lab) {
+///
+/// Conformance: `dns-externalname`.
+fn an_external_name_service_has_a_cname_record(lab: &Lab) {
     let alias = json!({"type": "ExternalName", "externalName": "web.default.svc.cluster.local"});
     lab.apply(&[service("alias", alias)]);
     await_all_pods_answer(lab, "pod-1", "alias");
@@ -363,14 +368,16 @@ fn dns_externalname(lab: &Lab) {
     await_record("a", address.as_str().unwrap());
 }
 
-/// Pods and nodes reach every pod over HTTP and UDP.
-fn pod_to_pod_http_and_pod_to_pod_udp_and_node_to_pod_http_and_node_to_pod_udp(lab: &Lab) {
+/// Conformance: `pod-to-pod-http`, `pod-to-pod-udp`, `node-to-pod-http`, `node-to-pod-udp`.
+fn pods_and_nodes_reach_every_pod_over_http_and_udp(lab: &Lab) {
     start_host_network_pod(lab);
     assert_all_pods_connect(lab);
 }
 
 /// A NodePort Service answers at its name, at its ClusterIP, and at its port on every node.
-fn service_nodeport(lab: &Lab) {
+///
+/// Conformance: `service-nodeport`.
+fn a_node_port_service_answers_on_every_node(lab: &Lab) {
     let port = node_port(lab);
     let address = lab.get(1, "service web").unwrap()["spec"]["clusterIP"].clone();
     for inside in ["web", address.as_str().unwrap()] {
@@ -384,7 +391,9 @@ fn service_nodeport(lab: &Lab) {
 }
 
 /// Session affinity can be switched on and off, both for the ClusterIP and for the node port.
-fn service_affinity_switch_clusterip_and_service_affinity_switch_nodeport(lab: &Lab) {
+///
+/// Conformance: `service-affinity-switch-clusterip`, `service-affinity-switch-nodeport`.
+fn session_affinity_can_be_switched_on_and_off(lab: &Lab) {
     let port = node_port(lab);
     for (affinity, count) in [("ClientIP", 1), ("None", NODES)] {
         let patch = json!({"spec": {"sessionAffinity": affinity}});
@@ -402,7 +411,9 @@ fn service_affinity_switch_clusterip_and_service_affinity_switch_nodeport(lab: &
 }
 
 /// Creates 100 Services; each must get its endpoints soon.
-fn service_endpoint_latency(lab: &Lab) {
+///
+/// Conformance: `service-endpoint-latency`.
+fn new_services_get_their_endpoints_soon(lab: &Lab) {
     let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
     let services = (0..100).map(|number| service(&format!("many-{number}"), spec.clone()));
     lab.apply(&services.collect::<Vec<_>>());
@@ -455,14 +466,14 @@ fn a_service_follows_its_pods(lab: &Lab) {
 }
 
 in_one_cluster! {
-    dns_cluster
-    dns_partial_names
-    dns_services
-    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts
-    dns_externalname
-    pod_to_pod_http_and_pod_to_pod_udp_and_node_to_pod_http_and_node_to_pod_udp
-    service_nodeport
-    service_affinity_switch_clusterip_and_service_affinity_switch_nodeport
-    service_endpoint_latency
+    cluster_names_resolve_in_the_same_way_over_udp_and_tcp
+    a_service_resolves_by_its_short_names
+    headless_and_ordinary_services_have_dns_records
+    a_pod_with_hostname_and_subdomain_has_a_dns_name
+    an_external_name_service_has_a_cname_record
+    pods_and_nodes_reach_every_pod_over_http_and_udp
+    a_node_port_service_answers_on_every_node
+    session_affinity_can_be_switched_on_and_off
+    new_services_get_their_endpoints_soon
     a_service_follows_its_pods: services_are_reached_from_pods_and_from_outside cluster_with_services();
 }

@@ -74,8 +74,10 @@ fn check_log_options(dev: &Dev) {
 
 /// `kubectl exec` passes on standard input, output and the exit code. `kubectl logs` follows its options, and `kubectl
 /// cp` works in both directions.
+///
+/// Conformance: `pod-exec-websocket`, `kubectl-logs`.
 #[test]
-fn pod_exec_websocket_and_kubectl_logs() {
+fn kubectl_exec_logs_and_cp_work() {
     let (dev, context) = cluster_with_pod("18471");
     let output = dev.kubectl(&[
         "--context",

@@ -453,7 +453,7 @@ async fn schemas_can_be_cached_by_their_hash() {
 }
 
 #[actix_web::test]
-async fn a_termination_notice_is_passed_to_the_nodes_process() {
+async fn an_announced_node_eviction_is_written_to_the_node_object() {
     const EVICTIONS: &str = "/kagero/v1/evictions";
     let (backend, api) = start().await;
     let contact = json!({
@@ -462,7 +462,7 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
     let contact = Contact::decode(contact.to_string().as_bytes()).unwrap();
     let submit = Submit(vec![register(None, PeerId(0xaa), &contact)]);
     assert!(backend.send(submit).await.unwrap()[0].is_ok());
-    // No Kagero process has registered this Node, so nothing can receive a notice for it.
+    // No Kagero process has registered this Node, so its eviction cannot be announced.
     let foreign = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "foreign"}});
     assert_eq!(post(&api, "/api/v1/nodes", &foreign).await.code, 201);
     let evict = |node: &str, in_ms: u64| json!({"node": node, "inMs": in_ms});
@@ -477,8 +477,8 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
     for field in ["since", "deadline"] {
         assert_eq!(time(&written[field]), time(&announced[field]));
     }
-    let notice = time(&written["deadline"]).duration_since(time(&written["since"]));
-    assert_eq!(notice.as_secs(), 30);
+    let time_left = time(&written["deadline"]).duration_since(time(&written["since"]));
+    assert_eq!(time_left.as_secs(), 30);
 
     let refused = post(&api, EVICTIONS, &evict("n2", 0)).await;
     let refused = refused.fails(404, "NotFound");

@@ -19,8 +19,10 @@ use support::client::{
 use support::{CutWatchersOff, ForgetHistory};
 
 /// All pages of a list come from the same revision, even if objects are created between the pages.
+///
+/// Conformance: `list-chunks`.
 #[actix_web::test]
-async fn list_chunks() {
+async fn all_pages_of_a_list_come_from_the_same_revision() {
     let (backend, api) = start().await;
     create_config_maps(&backend, 10).await;
     let first = get(&api, &format!("{CONFIG_MAPS}?limit=4")).await.json();
@@ -46,8 +48,10 @@ async fn list_chunks() {
 
 /// If the server no longer keeps the revision of a paged list, the request for the next page fails with `Expired`. The
 /// response has a new token, which continues the list at a newer revision.
+///
+/// Conformance: `list-chunks-compacted`.
 #[actix_web::test]
-async fn list_chunks_compacted() {
+async fn an_expired_continue_token_is_answered_with_a_new_token() {
     let (backend, api) = start().await;
     create_config_maps(&backend, 6).await;
     let token =
@@ -188,9 +192,9 @@ async fn remove(api: &impl Api, name: &str) {
     assert_eq!(send(api, TestRequest::delete().uri(&uri)).await.code, 200);
 }
 
-/// When an object stops matching a selector, the watcher gets a DELETED event.
+/// Conformance: `watch-leaves-selector`.
 #[actix_web::test]
-async fn watch_leaves_selector() {
+async fn a_watch_reports_an_object_that_stops_matching_as_deleted() {
     let (_backend, api) = start().await;
     let start_version = post(&api, CONFIG_MAPS, &config_map("a", &json!({"on": "no"}))).await;
     let start_version = version(&start_version.json());
@@ -227,9 +231,9 @@ async fn a_watch_can_be_requested_by_its_path() {
     assert_eq!(posted.code, 405);
 }
 
-/// Each watch gets only the events of the objects that match its label selector.
+/// Conformance: `watch-label-filter`.
 #[actix_web::test]
-async fn watch_label_filter() {
+async fn a_watch_gets_only_the_events_that_match_its_label_selector() {
     let (_backend, api) = start().await;
     let open = async |values: &str| {
         let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=w%20in%20({values})");
@@ -261,8 +265,10 @@ async fn watch_label_filter() {
 }
 
 /// A watch that is reopened at the last version that it saw gets all later changes.
+///
+/// Conformance: `watch-from-version`, `watch-resume`.
 #[actix_web::test]
-async fn watch_from_version_and_watch_resume() {
+async fn a_watch_resumes_from_the_last_version_that_it_saw() {
     let (_backend, api) = start().await;
     let mut watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=1")).await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
@@ -283,9 +289,9 @@ async fn watch_from_version_and_watch_resume() {
     assert_eq!(watch.event().await, event("DELETED", "a"));
 }
 
-/// Watches that start at different versions get the later events in the same order.
+/// Conformance: `watch-same-order`.
 #[actix_web::test]
-async fn watch_same_order() {
+async fn watches_from_different_versions_get_events_in_the_same_order() {
     let (_backend, api) = start().await;
     let mut first_watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=1")).await;
     let (mut watches, mut versions) = (Vec::new(), Vec::new());

@@ -88,9 +88,9 @@ fn without_server_metadata(object: &Value) -> Value {
     object
 }
 
-/// Every verb works for EndpointSlices and for Endpoints.
+/// Conformance: `endpointslice-api`, `endpoints-lifecycle`.
 #[actix_web::test]
-async fn endpointslice_api_and_endpoints_lifecycle() {
+async fn endpoint_slices_and_endpoints_support_all_verbs() {
     let (_backend, api) = start().await;
     let endpoint = |address: &str| json!({"addresses": [address]});
     let slice = json!({"metadata": {"name": "s"}, "addressType": "IPv4", "ports": [{"port": 80}],
@@ -105,8 +105,10 @@ async fn endpointslice_api_and_endpoints_lifecycle() {
 }
 
 /// Every verb works for IPAddresses and for ServiceCIDRs, and the status of a ServiceCIDR can be patched.
+///
+/// Conformance: `ipaddress-api`, `servicecidr-api`.
 #[actix_web::test]
-async fn ipaddress_api_and_servicecidr_api() {
+async fn ip_addresses_and_service_cidrs_support_all_verbs() {
     let (_backend, api) = start().await;
     let group = "/apis/networking.k8s.io/v1";
     let parent = json!({"group": "", "resource": "services", "namespace": "default", "name": "x"});
@@ -207,9 +209,9 @@ async fn change_type(from: Value, to: Value) -> [Value; 2] {
     [before.json()["spec"].clone(), after]
 }
 
-/// A Service whose type changes to `ExternalName` loses its cluster IP and its node port.
+/// Conformance: `service-clusterip-to-externalname`, `service-nodeport-to-externalname`.
 #[actix_web::test]
-async fn service_clusterip_to_externalname_and_service_nodeport_to_externalname() {
+async fn a_change_to_external_name_releases_the_cluster_ip_and_the_node_port() {
     for from in ["ClusterIP", "NodePort"] {
         let external_name = json!({"type": "ExternalName", "externalName": "db.example", "clusterIP": null, "clusterIPs": null});
         let [before, after] = change_type(json!({"type": from}), external_name).await;
@@ -223,8 +225,10 @@ async fn service_clusterip_to_externalname_and_service_nodeport_to_externalname(
 }
 
 /// An `ExternalName` Service whose type changes gets a cluster IP, and a node port if the new type needs one.
+///
+/// Conformance: `service-externalname-to-clusterip`, `service-externalname-to-nodeport`.
 #[actix_web::test]
-async fn service_externalname_to_clusterip_and_service_externalname_to_nodeport() {
+async fn a_change_from_external_name_allocates_a_cluster_ip() {
     for to in ["ClusterIP", "NodePort"] {
         let external_name = json!({"type": "ExternalName", "externalName": "db.example"});
         let [before, after] =
@@ -242,8 +246,10 @@ async fn service_externalname_to_clusterip_and_service_externalname_to_nodeport(
 }
 
 /// Deleting Services by label removes only the matching Services, and releases their cluster IPs.
+///
+/// Conformance: `service-delete-many`.
 #[actix_web::test]
-async fn service_delete_many() {
+async fn deleting_services_by_label_releases_their_cluster_ips() {
     let (_backend, api) = start().await;
     for (name, group) in [("a", "x"), ("b", "x"), ("c", "y")] {
         let created = post(&api, SERVICES, &service(name, &json!({"group": group}))).await;
@@ -292,8 +298,10 @@ async fn create_pod_and_service(api: &impl Api) {
 }
 
 /// The `proxy` subresource forwards each method and path unchanged. It redirects a GET or HEAD that has no path.
+///
+/// Conformance: `proxy-methods`, `proxy-methods-path`.
 #[actix_web::test]
-async fn proxy_methods_and_proxy_methods_path() {
+async fn the_proxy_forwards_each_method_and_path_unchanged() {
     let (_backend, api) = start().await;
     create_pod_and_service(&api).await;
     for name in ["pods/p", "services/web:a"] {
@@ -334,8 +342,10 @@ async fn proxy_methods_and_proxy_methods_path() {
 }
 
 /// The target of the `proxy` subresource is `[scheme:]name[:port]`, where the port is a name or a number.
+///
+/// Conformance: `proxy-ports-schemes`.
 #[actix_web::test]
-async fn proxy_ports_schemes() {
+async fn a_proxy_target_can_have_a_scheme_and_a_port() {
     let (_backend, api) = start().await;
     create_pod_and_service(&api).await;
     for (name, port) in [

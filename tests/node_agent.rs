@@ -18,8 +18,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use kagero::actors::protocol::messages::LogOptions;
 use kagero::actors::protocol::node_messages::{
-    AssignPods, AssignRefused, DescribeNode, PodNote, PodNotes, PodReport, PodReports, ReadLog,
-    WireAssignment,
+    AssignPods, AssignRefused, DescribeNode, PodEvent, PodReport, PodReports, ReadLog,
+    WireAssignment, WritePodEvents,
 };
 use kagero::actors::worker::agent::NodeAgent;
 use kagero::agent::NodeInfo;
@@ -39,10 +39,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The Raft term of the leader that the tests imitate.
 const LEADER_TERM: u64 = 1;
 
-/// Replaces the node's session with the leader. It forwards the agent's reports and notes (Events) to the test.
+/// Replaces the node's session with the leader. It forwards the agent's reports and Events to the test.
 struct FakeSession {
     reports: mpsc::UnboundedSender<PodReport>,
-    notes: mpsc::UnboundedSender<PodNote>,
+    events: mpsc::UnboundedSender<PodEvent>,
 }
 
 impl Actor for FakeSession {
@@ -60,26 +60,26 @@ impl Handler<PodReports> for FakeSession {
     }
 }
 
-impl Handler<PodNotes> for FakeSession {
+impl Handler<WritePodEvents> for FakeSession {
     type Result = ();
 
-    fn handle(&mut self, notes: PodNotes, _: &mut Self::Context) {
-        for note in notes.0 {
-            let _ = self.notes.send(note);
+    fn handle(&mut self, events: WritePodEvents, _: &mut Self::Context) {
+        for event in events.0 {
+            let _ = self.events.send(event);
         }
     }
 }
 
-/// A node agent, and the channels on which its reports and notes arrive.
+/// A node agent, and the channels on which its reports and Events arrive.
 struct Node {
     agent: Addr<NodeAgent>,
     reports: mpsc::UnboundedReceiver<PodReport>,
-    notes: mpsc::UnboundedReceiver<PodNote>,
+    events: mpsc::UnboundedReceiver<PodEvent>,
 }
 
 fn start_node(dir: &Path) -> Node {
     let (report_sender, reports) = mpsc::unbounded_channel();
-    let (note_sender, notes) = mpsc::unbounded_channel();
+    let (event_sender, events) = mpsc::unbounded_channel();
     let clock = Rc::new(SystemClock::new());
     let runtime = ProcessRuntime::with_program(
         env!("CARGO_BIN_EXE_kagero").into(),
@@ -99,7 +99,7 @@ fn start_node(dir: &Path) -> Node {
     };
     let session = FakeSession {
         reports: report_sender,
-        notes: note_sender,
+        events: event_sender,
     };
     let session = session.start();
     let (runtime, reports_to) = (Rc::new(runtime), session.clone().recipient());
@@ -109,7 +109,7 @@ fn start_node(dir: &Path) -> Node {
     Node {
         agent,
         reports,
-        notes,
+        events,
     }
 }
 
@@ -131,8 +131,8 @@ impl Node {
                 .unwrap_or_default()
                 .to_owned(),
             pod: pod.to_string().into(),
-            fresh: false,
-            seal: bytes::Bytes::new(),
+            never_ran: false,
+            signature: bytes::Bytes::new(),
         };
         let assign = AssignPods {
             epoch: 0,

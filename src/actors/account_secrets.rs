@@ -25,7 +25,7 @@ use super::replica::{Replica, StateUpdate};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::account_token::{
     ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
 };

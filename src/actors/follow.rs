@@ -127,7 +127,9 @@ async fn send_parts(
     queue: Option<&CallQueue>,
 ) -> bool {
     for part in parts {
-        let sent = outbox.send_when_ready(&FromListener::News(part)).await;
+        let sent = outbox
+            .send_when_ready(&FromListener::StateUpdate(part))
+            .await;
         if sent.is_err() {
             return false;
         }
@@ -201,9 +203,9 @@ fn split_into_parts(
         }
         is_complete = changes.peek().is_none();
         Some(StateUpdatePart {
-            begins: std::mem::take(&mut begins_full_state),
+            begins_full_state: std::mem::take(&mut begins_full_state),
             changes: part,
-            ends: is_complete,
+            is_last: is_complete,
         })
     })
 }
@@ -266,10 +268,10 @@ async fn follow(
     let Ok((outbox, mut inbox)) = dial(network, address, None).await else {
         return;
     };
-    if outbox.send(&FromDialler::Follow).is_err() {
+    if outbox.send(&FromDialler::WatchState).is_err() {
         return;
     }
-    while let Some(Ok(FromListener::News(part))) = inbox.next().await {
+    while let Some(Ok(FromListener::StateUpdate(part))) = inbox.next().await {
         if mirror.add_part(part) {
             publisher.send_replace(Some(mirror.store.view()));
         }
@@ -290,12 +292,12 @@ struct Mirror {
 impl Mirror {
     /// Adds a part of a message. After the last part, applies the message to the store and returns true.
     fn add_part(&mut self, part: StateUpdatePart) -> bool {
-        if part.begins {
+        if part.begins_full_state {
             self.pending_changes.clear();
             self.is_full_state = true;
         }
         self.pending_changes.extend(part.changes);
-        if !part.ends {
+        if !part.is_last {
             return false;
         }
         let view = self.store.view();

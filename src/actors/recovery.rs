@@ -132,9 +132,9 @@ impl Handler<GetRecoveryReport> for RecoveryCoordinator {
     fn handle(&mut self, _: GetRecoveryReport, _: &mut Self::Context) -> Self::Result {
         let (deps, is_busy) = (self.deps.clone(), self.is_busy);
         Box::pin(async move {
-            let report = deps.own_report().await?;
-            let recovers = is_busy;
-            Ok(RecoveryReport { recovers, ..report })
+            let mut report = deps.own_report().await?;
+            report.is_coordinating = is_busy;
+            Ok(report)
         })
     }
 }
@@ -319,7 +319,7 @@ impl Dependencies {
             id: self.id,
             process: process_of(&self.contact),
             contact: self.contact.encode(),
-            recovers: false,
+            is_coordinating: false,
             summary,
         })
     }
@@ -373,7 +373,7 @@ impl Dependencies {
             .call(address, Call::GetRecoveryReport, REPORT_TIMEOUT_MS)
             .await
         {
-            Ok(Answer::Testified(report)) => Some(report),
+            Ok(Answer::RecoveryReport(report)) => Some(report),
             Ok(other) => {
                 tracing::warn!(address, ?other, "a node sent the wrong kind of answer");
                 None
@@ -473,10 +473,10 @@ impl Dependencies {
         }
         let process = &plan.members[&plan.winner].process;
         match self
-            .call(&process.address, Call::Begin(begin), STEP_TIMEOUT_MS)
+            .call(&process.address, Call::BeginEpoch(begin), STEP_TIMEOUT_MS)
             .await
         {
-            Ok(Answer::Begun(revision)) => Ok(revision),
+            Ok(Answer::EpochBegun(revision)) => Ok(revision),
             Ok(other) => Err(unexpected_answer(&other)),
             Err(RpcError::Refused(status)) => Err(status),
             Err(RpcError::Lost(reason)) => Err(Status::new(
@@ -515,7 +515,7 @@ async fn ensure_no_leader(
         .await
         .map_err(|_| stopping())?;
     let has_leader = leader.is_some_and(|leader| leader.cluster.id == cluster);
-    let refused = || conflict(PromiseRefused::LeaderLives.to_string());
+    let refused = || conflict(PromiseRefused::LeaderAlive.to_string());
     if has_leader { Err(refused()) } else { Ok(()) }
 }
 
@@ -581,7 +581,7 @@ mod tests {
             id: PeerId(1),
             process: process_of(&worker),
             contact: worker.encode(),
-            recovers: false,
+            is_coordinating: false,
             summary: None,
         };
         answers.add_report(worker.address.clone(), report);

@@ -14,13 +14,13 @@ use tokio::time::{Instant, timeout};
 
 use super::api::logs::serve_log;
 use super::api::store_service::{
-    DescribeForwarded, GetClusterView, MeasureForwarded, StoreService,
+    GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
 };
 use super::api::streams::serve_stream;
 use super::follow::serve_follower;
 use super::membership::admission::Admit;
 use super::membership::formation::VETO_CODE;
-use super::membership::joiner::{Form, FormRefused, GetJoinState, JoinState, Joiner};
+use super::membership::joiner::{Bootstrap, BootstrapRefused, GetJoinState, JoinState, Joiner};
 use super::membership::voters::Membership;
 use super::membership::workers::WorkerService;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
@@ -36,15 +36,15 @@ use super::protocol::wire::{
 use super::raft::cluster_view::ClusterView;
 use super::raft::peer::{EnvelopesReceived, PeerIntroduced, Propose, RaftPeer};
 use super::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
-use super::registry::desk::ImageService;
+use super::registry::image_service::ImageService;
 use super::worker::agent::NodeAgent;
 use super::worker::session::{
     GetCurrentLeader, LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded,
     SessionOpened,
 };
-use crate::env::crowd::ConnectionLimiter;
+use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
-use crate::env::network::{Listener, PeerRole, Remote};
+use crate::env::network::{Listener, PeerRole};
 use crate::raft::{ClusterId, PeerId};
 use crate::resource::Status;
 
@@ -60,7 +60,7 @@ const ACCEPT_DELAY_MS: u64 = 100;
 const CONNECTIONS_MAX: usize = 16_384;
 /// The maximum number of unauthenticated connections. Each may use 150 KB of memory. A legitimate unauthenticated client
 /// disconnects after one request.
-const STRANGERS_MAX: usize = 512;
+const UNAUTHENTICATED_MAX: usize = 512;
 /// The number of connections reserved for members, so that workers cannot lock them out.
 const CONNECTIONS_RESERVED: usize = 512;
 /// The maximum number of connections from workers. At this limit, a new connection evicts a connection from the address
@@ -105,22 +105,18 @@ pub struct PeerRouter {
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
-    let [strangers, workers] = [STRANGERS_MAX, WORKERS_MAX].map(ConnectionLimiter::new);
+    let [unauthenticated, workers] = [UNAUTHENTICATED_MAX, WORKERS_MAX].map(ConnectionLimiter::new);
     loop {
         let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {
-            Ok((
-                stream,
-                Remote {
-                    address, peer_role, ..
-                },
-            )) => {
+            Ok((stream, remote)) => {
+                let (address, peer_role) = (remote.address, remote.peer_role);
                 if !has_slot(&peer_role, slots.available_permits()) {
                     tracing::debug!(%address, "closed a connection to the peer port: the remaining slots are reserved for members");
                     continue;
                 }
                 let (peer_router, budget) = (peer_router.clone(), budget.clone());
-                let is_stranger = peer_role == PeerRole::Stranger;
+                let is_unauthenticated = peer_role == PeerRole::Unauthenticated;
                 let is_member = peer_role == PeerRole::Member;
                 let task = async move {
                     let _slot = slot;
@@ -139,7 +135,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                             let worker_service = peer_router.workers.clone();
                             let role = worker_service.role(&peer_role);
                             let conversation = async {
-                                if role == Role::Stranger {
+                                if role == Role::Unauthenticated {
                                     return answer_once(&outbox, inbox, peer_router, &peer_role)
                                         .await;
                                 }
@@ -152,7 +148,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                             }
                         }
                         // Debug level only. Otherwise any client could flood the log, and journald would drop important lines.
-                        Err(error) if is_stranger => {
+                        Err(error) if is_unauthenticated => {
                             tracing::debug!(%address, %error, "a stranger's connection to the peer port ended");
                         }
                         Err(error) => log_disconnect(&error, address),
@@ -160,9 +156,10 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 };
                 if is_member {
                     tokio::task::spawn_local(task);
+                } else if is_unauthenticated {
+                    tokio::task::spawn_local(unauthenticated.admit(address.ip(), task));
                 } else {
-                    let limiter = if is_stranger { &strangers } else { &workers };
-                    tokio::task::spawn_local(limiter.admit(address.ip(), task));
+                    tokio::task::spawn_local(workers.admit(address.ip(), task));
                 }
             }
             Err(error) => {
@@ -197,7 +194,7 @@ async fn answer_once(
 ) {
     if let Some(Ok(FromDialler::Call { id, call })) = inbox.next().await {
         let answer = match call.required_role() {
-            Role::Stranger => peer_router.answer(call, peer_role).await,
+            Role::Unauthenticated => peer_router.answer(call, peer_role).await,
             Role::Worker | Role::Member => Err(not_allowed(peer_role)),
         };
         reply(outbox, id, answer).await;
@@ -244,14 +241,14 @@ async fn serve_connection(
                     reply(&outbox, id, peer_router.answer(call, &peer_role).await).await;
                 });
             }
-            Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
+            Some(Ok(FromDialler::Session(open @ ToNode::Open { .. }))) if session_id.is_none() => {
                 let (answers, queued) = mpsc::channel(OUTBOX_CAPACITY);
                 tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), closed.clone()));
                 if let Some(opened) = session_opened(open, answers) {
                     session_id = leader_session.send(opened).await.ok();
                 }
             }
-            Some(Ok(FromDialler::Link(message))) => {
+            Some(Ok(FromDialler::Session(message))) => {
                 let Some(session_id) = session_id else { break };
                 leader_session.do_send(ReceivedFromLeader {
                     session_id,
@@ -265,10 +262,10 @@ async fn serve_connection(
                 let agent = peer_router.agent.recipient();
                 return serve_stream(agent, open, &outbox, &mut inbox).await;
             }
-            Some(Ok(FromDialler::Follow)) => {
+            Some(Ok(FromDialler::WatchState)) => {
                 return serve_follower(peer_router.workers, &outbox, &mut inbox).await;
             }
-            Some(Ok(FromDialler::LogTaken(_) | FromDialler::Stream(_))) | None => break,
+            Some(Ok(FromDialler::LogAck(_) | FromDialler::Stream(_))) | None => break,
             Some(Err(error)) => break log_disconnect(&error, address),
         }
     }
@@ -344,7 +341,10 @@ async fn send_to_leader(
     closed: Rc<Notify>,
 ) {
     while let Some(message) = queued.recv().await {
-        if let Err(error) = outbox.send_when_ready(&FromListener::Link(message)).await {
+        if let Err(error) = outbox
+            .send_when_ready(&FromListener::Session(message))
+            .await
+        {
             tracing::debug!(%error, "the session with the leader broke");
             break;
         }
@@ -368,10 +368,10 @@ fn not_allowed(peer_role: &PeerRole) -> Status {
     Status::new(403, "Forbidden", reason)
 }
 
-fn form_error(refused: FormRefused) -> Status {
+fn bootstrap_error(refused: BootstrapRefused) -> Status {
     let (code, reason) = match refused {
-        FormRefused::ClusterExists(_) => (VETO_CODE, "Conflict"),
-        FormRefused::Invalid(_) => (403, "Forbidden"),
+        BootstrapRefused::ClusterExists(_) => (VETO_CODE, "Conflict"),
+        BootstrapRefused::Invalid(_) => (403, "Forbidden"),
     };
     Status::new(code, reason, refused.to_string())
 }
@@ -388,60 +388,59 @@ impl PeerRouter {
                 verdict.map(Answer::PodCertificate)
             }
             Call::Image(call) => self.images.answer(call).await.map(Answer::Image),
-            Call::Who => self.identity().await.map(Answer::Who),
-            Call::Form {
+            Call::GetIdentity => self.identity().await.map(Answer::Identity),
+            Call::Bootstrap {
                 cluster,
                 configuration,
             } => {
-                let form = Form {
+                let bootstrap = Bootstrap {
                     cluster,
                     configuration,
                 };
-                let formed = self.joiner.send(form).await.map_err(stopping)?;
-                formed.map(|()| Answer::Formed).map_err(form_error)
+                let result = self.joiner.send(bootstrap).await.map_err(stopping)?;
+                result.map_err(bootstrap_error)?;
+                Ok(Answer::Bootstrapped)
             }
             Call::Join {
                 id,
                 contact,
-                again,
+                is_rejoin,
                 forward,
             } => {
                 let contact = WorkerService::trusted_contact(peer_role, contact, &self.contact)?;
-                let admit = Admit { id, contact, again };
+                let admit = Admit {
+                    id,
+                    contact,
+                    is_rejoin,
+                };
                 self.join(admit, forward).await.map(Answer::Joined)
             }
             Call::Commit(commit) => self.commit(*commit).await,
-            Call::Describe => self
-                .store_service
-                .send(DescribeForwarded)
-                .await
-                .map_err(stopping)?
-                .map(Answer::Described),
-            Call::Measure => {
-                let measured = self.store_service.send(MeasureForwarded).await;
+            Call::GetClusterStatus => {
+                let status = self.store_service.send(GetStatusIfLeading).await;
+                status.map_err(stopping)?.map(Answer::ClusterStatus)
+            }
+            Call::GetUsage => {
+                let measured = self.store_service.send(GetUsageIfLeading).await;
                 let usage = measured.map_err(stopping)??;
                 let nodes = usage.iter();
                 let nodes = nodes.map(|(name, usage)| (name.clone(), (**usage).clone()));
-                Ok(Answer::Measured(nodes.collect()))
+                Ok(Answer::Usage(nodes.collect()))
             }
             Call::GetRecoveryReport => {
-                let report = self
-                    .recovery_coordinator
-                    .send(GetRecoveryReport)
-                    .await
-                    .map_err(stopping)?;
-                report.map(Answer::Testified)
+                let report = self.recovery_coordinator.send(GetRecoveryReport).await;
+                report.map_err(stopping)?.map(Answer::RecoveryReport)
             }
             Call::Promise(promise) => {
                 let promised =
                     recovery::promise_locally(&self.peer, &self.leader_session, promise).await;
                 promised.map(Answer::Promised)
             }
-            Call::Begin(begin) => {
+            Call::BeginEpoch(begin) => {
                 let revision =
                     recovery::begin_locally(&self.peer, &self.leader_session, &self.joiner, begin)
                         .await;
-                revision.map(Answer::Begun)
+                revision.map(Answer::EpochBegun)
             }
         }
     }
@@ -460,8 +459,8 @@ impl PeerRouter {
     async fn identity(&self) -> Result<Identity, Status> {
         let JoinState {
             cluster,
-            called,
-            bootstraps,
+            contacted_by_leader,
+            is_bootstrapping,
         } = self.joiner.send(GetJoinState).await.map_err(stopping)?;
         let cluster_view = self
             .store_service
@@ -472,7 +471,7 @@ impl PeerRouter {
             .as_ref()
             .and_then(|view| view.contact(view.soft_state.leader?));
         let contacts = cluster_view.iter().flat_map(ClusterView::contacts);
-        let (apis, replicas) = contacts
+        let (api_addresses, peer_addresses) = contacts
             .map(|contact| (contact.api, contact.address))
             .unzip();
         let leader = leader.map(|contact| contact.address);
@@ -489,12 +488,12 @@ impl PeerRouter {
             id: self.id,
             contact: self.contact.clone(),
             cluster,
-            called,
-            bootstraps,
+            contacted_by_leader,
+            is_bootstrapping,
             leader: leader.or(session.map(|session| session.address)),
             members: members.into_iter().flatten().map(|(id, _)| *id).collect(),
-            apis,
-            replicas,
+            api_addresses,
+            peer_addresses,
         })
     }
 
@@ -505,7 +504,11 @@ impl PeerRouter {
             Err(status) if errors::is_not_leader(&status) && forward => {}
             admitted => return admitted,
         }
-        let Admit { id, contact, again } = admit;
+        let Admit {
+            id,
+            contact,
+            is_rejoin,
+        } = admit;
         let leader = self
             .identity()
             .await?
@@ -516,7 +519,7 @@ impl PeerRouter {
         let call = Call::Join {
             id,
             contact,
-            again,
+            is_rejoin,
             forward: false,
         };
         match self
@@ -553,7 +556,10 @@ mod tests {
     #[test]
     fn the_last_slots_are_reserved_for_members() {
         assert!(has_slot(&PeerRole::Member, 0));
-        assert!(has_slot(&PeerRole::Stranger, CONNECTIONS_RESERVED));
-        assert!(!has_slot(&PeerRole::Stranger, CONNECTIONS_RESERVED - 1));
+        assert!(has_slot(&PeerRole::Unauthenticated, CONNECTIONS_RESERVED));
+        assert!(!has_slot(
+            &PeerRole::Unauthenticated,
+            CONNECTIONS_RESERVED - 1
+        ));
     }
 }

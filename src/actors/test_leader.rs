@@ -18,7 +18,7 @@ use super::leader::informer::{
     CacheChanged, CacheCompleted, CacheEnded, CacheGrew, CacheReader, Informer,
 };
 use super::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::resource::cache::nodes::REGISTRAR;
 use crate::resource::cache::split_key;
 use crate::resource::kinds::registry::kinds;

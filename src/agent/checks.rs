@@ -118,7 +118,7 @@ pub struct PlannedProbe {
 /// The content of an Event about a pod. A note is sent only for facts that the pod's status does not show. The leader
 /// derives all other Events from the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Note {
+pub struct EventContent {
     /// The pod.
     pub pod: PodRef,
     /// Whether the Event is a warning, on which a user may have to act.

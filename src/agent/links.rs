@@ -140,8 +140,10 @@ mod tests {
     }
 
     /// A pod gets the variables of the Services in its namespace, and of the API's Service.
+    ///
+    /// Conformance: `pod-service-env`.
     #[test]
-    fn pod_service_env() {
+    fn a_pod_gets_variables_for_services() {
         let variable_lines = |namespace, links_enabled| {
             let links = links();
             let variables = links.variables(namespace, links_enabled);

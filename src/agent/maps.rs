@@ -197,11 +197,11 @@ impl Maps {
         for read in reads {
             let by_name = match read {
                 ReadTarget::ConfigMap(_) => &mut referenced.config_maps,
-                ReadTarget::Secret(_) | ReadTarget::Tokens(_) => &mut referenced.secrets,
+                ReadTarget::Secret(_) | ReadTarget::NodeGenerated(_) => &mut referenced.secrets,
                 ReadTarget::Claim(_) => &mut referenced.claims,
             };
             let name = match read {
-                ReadTarget::Tokens(_) => TOKENS,
+                ReadTarget::NodeGenerated(_) => TOKENS,
                 read => &read.key().name,
             };
             if let Some(data) = self.0.get(read) {

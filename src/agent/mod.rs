@@ -8,6 +8,7 @@ pub mod bounds;
 mod checks;
 mod hash;
 mod links;
+mod machine_resources;
 mod maps;
 mod node;
 mod operation;
@@ -15,17 +16,16 @@ mod pod;
 pub mod render;
 mod resolver;
 mod status;
-mod supplies;
 #[cfg(test)]
 mod tests;
 mod types;
 
 pub use checks::*;
 pub use links::{LinkedPort, ServiceLink, ServiceLinks};
+pub use machine_resources::{MEASURE_INTERVAL, Measurement, PodDiskUse, Resource, Supply};
 pub use maps::{Data, DataByName, Pair, TOKENS};
 pub use node::{Agent, Leases, NodeCounts};
 pub use operation::*;
 pub use render::NodeInfo;
 pub use resolver::{CLUSTER_DOMAIN, Resolver, ResolverSource};
-pub use supplies::{MEASURE_INTERVAL, Measurement, PodDiskUse, Resource, Supply};
 pub use types::*;

@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::bounds::{CONTAINERS_PER_POD, NODE_CONTAINERS_MIN};
 use super::links::ServiceLinks;
+use super::machine_resources::Resource;
 use super::maps::Maps;
 use super::operation::{
     Action, Desired, Input, LeaderTerm, LeaseGrant, Operation, Refusal, Report,
@@ -24,7 +25,6 @@ use super::operation::{
 use super::pod::{PodState, RenderLimiter, Slot, StepContext};
 use super::render::{self, NodeInfo};
 use super::status;
-use super::supplies::Resource;
 use super::types::{ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
 use crate::resource::cache::pods::{Requests, has_finished_without_containers, is_unique};
 
@@ -45,7 +45,7 @@ pub struct Agent {
     synced_leader: Option<LeaderTerm>,
     has_inventory: bool,
     /// How many operations have ended.
-    ended_count: u64,
+    ended_operation_count: u64,
     /// The number (ticket) that identifies the newest operation.
     last_ticket: u64,
     render_limiter: RenderLimiter,
@@ -84,7 +84,7 @@ impl Agent {
             leader_term: None,
             synced_leader: None,
             has_inventory: false,
-            ended_count: 0,
+            ended_operation_count: 0,
             last_ticket: 0,
             render_limiter: RenderLimiter::default(),
             maps: Maps::default(),
@@ -128,8 +128,8 @@ impl Agent {
     }
 
     /// How many operations have ended so far. Read this number when a listing begins, and pass it in [`Input::Listed`].
-    pub fn ended_count(&self) -> u64 {
-        self.ended_count
+    pub fn ended_operation_count(&self) -> u64 {
+        self.ended_operation_count
     }
 
     /// The size of the disk on which containers write, in bytes; 0 until it was measured.
@@ -211,10 +211,10 @@ impl Agent {
                 None
             }
             Input::Listed {
-                ended_count,
+                ended_operation_count,
                 inventory,
             } => {
-                if self.on_listed(ended_count, inventory, now, wall) {
+                if self.on_listed(ended_operation_count, inventory, now, wall) {
                     actions.push(Action::Relist);
                 }
                 None
@@ -224,11 +224,11 @@ impl Agent {
                 uid,
                 outcome,
             } => {
-                self.ended_count += 1;
+                self.ended_operation_count += 1;
                 self.render_limiter.on_performed(ticket);
                 let pod = self.pods.get_mut(&uid);
                 if pod.is_none_or(|pod| {
-                    pod.on_performed(ticket, self.ended_count, outcome, now, wall)
+                    pod.on_performed(ticket, self.ended_operation_count, outcome, now, wall)
                 }) {
                     actions.push(Action::Relist);
                 }
@@ -315,7 +315,7 @@ impl Agent {
             if state.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
                 new_uids.push(state.pod.uid.clone());
             }
-            state.on_assigned(unique, wanted.fresh, now);
+            state.on_assigned(unique, wanted.never_ran, now);
             if let Some(lease) = self
                 .lease
                 .filter(|lease| lease.leader_term == desired.leader_term)
@@ -398,7 +398,7 @@ impl Agent {
     /// Passes an inventory to each pod. Returns true if the inventory was too old for any pod.
     fn on_listed(
         &mut self,
-        ended_count: u64,
+        ended_operation_count: u64,
         inventory: Inventory,
         now: Duration,
         wall: Timestamp,
@@ -443,7 +443,7 @@ impl Agent {
             let (_, sandboxes, containers) = found_by_uid
                 .remove(uid)
                 .unwrap_or_else(|| (state.pod.clone(), Vec::new(), Vec::new()));
-            is_stale |= !state.observe(ended_count, sandboxes, containers, now, wall);
+            is_stale |= !state.observe(ended_operation_count, sandboxes, containers, now, wall);
         }
         is_stale
     }
@@ -486,7 +486,7 @@ impl Agent {
             render_limiter: &mut self.render_limiter,
         };
         state.plan(may_kill, &mut step);
-        state.emit_notes(actions);
+        state.emit_events(actions);
         report_status(state, &self.node, wall, actions);
         if state.is_forgettable() {
             self.pods.remove(uid);

@@ -8,9 +8,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
 
-use super::checks::{Check, Note, PlannedProbe, Verdict};
+use super::checks::{Check, EventContent, PlannedProbe, Verdict};
+use super::machine_resources::Measurement;
 use super::maps::Data;
-use super::supplies::Measurement;
 use super::types::{
     ContainerSpec, DesiredPod, Inventory, Limits, Mount, PodRef, PullPolicy, SandboxSpec, Uid,
     Volume, VolumeContent,
@@ -80,9 +80,9 @@ pub enum Input {
     LeaseGrant(LeaseGrant),
     /// The runtime listed its sandboxes and containers.
     Listed {
-        /// The value of [`super::Agent::ended_count`] when the listing began. A pod ignores a listing that began before
-        /// the pod's last operation ended.
-        ended_count: u64,
+        /// The value of [`super::Agent::ended_operation_count`] when the listing began. A pod ignores a listing that
+        /// began before the pod's last operation ended.
+        ended_operation_count: u64,
         /// The listing.
         inventory: Inventory,
     },
@@ -129,13 +129,13 @@ pub enum Action {
     /// Perform this probe, then send [`Input::Probed`]. Probes do not wait for operations.
     Probe(Box<PlannedProbe>),
     /// Write an Event.
-    WriteEvent(Box<Note>),
+    WriteEvent(Box<EventContent>),
     /// Send this report to the leader.
     Report(Box<Report>),
     /// List the runtime's sandboxes and containers again soon, because the last inventory is too old.
     Relist,
-    /// Send [`Input::Tick`] as soon as other tasks have had their turn. The agent has rendered as many bytes as one
-    /// step allows, and has more to render.
+    /// Send [`Input::Tick`] as soon as other tasks have had their turn. The agent has done as much work as is allowed
+    /// between two ticks, and has more to do.
     StepAgain,
 }
 

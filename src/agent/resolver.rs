@@ -37,7 +37,8 @@ pub enum ResolverSource {
     /// The node's DNS server for the cluster (`ClusterFirst`). The value is the pod's namespace.
     Cluster(String),
     /// Only the pod's own name servers (`None`).
-    Nobody,
+    #[serde(rename = "Nobody")]
+    PodOnly,
 }
 
 impl Resolver {
@@ -46,7 +47,7 @@ impl Resolver {
         let config = spec.dns_config.clone().unwrap_or_default();
         let uses_host_network = spec.host_network == Some(true);
         let source = match spec.dns_policy.as_deref() {
-            Some("None") => ResolverSource::Nobody,
+            Some("None") => ResolverSource::PodOnly,
             Some("Default") => ResolverSource::Host,
             Some("ClusterFirstWithHostNet") => ResolverSource::Cluster(namespace.to_owned()),
             _ if uses_host_network => ResolverSource::Host,
@@ -75,7 +76,7 @@ impl Resolver {
     /// pod can reach.
     pub fn text(&self, cluster_dns: Option<IpAddr>, host_resolv_conf: &str) -> String {
         let mut file = match (&self.source, cluster_dns) {
-            (ResolverSource::Nobody, _) => ResolvConf::default(),
+            (ResolverSource::PodOnly, _) => ResolvConf::default(),
             (ResolverSource::Cluster(namespace), Some(cluster_dns)) => ResolvConf {
                 servers: vec![cluster_dns.to_string()],
                 searches: vec![
@@ -173,8 +174,9 @@ mod tests {
         assert_eq!(text(json!({"dnsPolicy": "Default"})), host);
     }
 
+    /// Conformance: `dns-pod-config`.
     #[test]
-    fn dns_pod_config() {
+    fn dns_config_extends_or_replaces_the_resolver_settings() {
         // `dnsConfig` is added to the settings of `dnsPolicy`. With the policy `None`, only `dnsConfig` is used.
         let config = json!({"nameservers": ["1.1.1.1"], "searches": ["resolv.conf.local"],
             "options": [{"name": "ndots", "value": "2"}, {"name": "rotate"}]});

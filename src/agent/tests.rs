@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::*;
 
 mod assignments;
+mod machine_resources;
 mod summary;
-mod supplies;
 mod words;
 
 use summary::{format_limits, summary};
@@ -49,8 +49,8 @@ struct World {
     failures: BTreeMap<String, Failure>, // by the name of an image, a container or an operation
     hanging_tickets: BTreeSet<u64>,
     hanging_operation: Option<String>,
-    /// Whether assigned pods are marked as `fresh`, which means that no other node can ever have run them.
-    fresh: bool,
+    /// Whether assigned pods are marked as `never_ran`, which means that no other node can ever have run them.
+    never_ran: bool,
     last_id: u32,
     /// The result of each kind of probe. Kinds that are not listed succeed.
     verdicts: BTreeMap<&'static str, Verdict>,
@@ -71,7 +71,7 @@ impl World {
             failures: BTreeMap::new(),
             hanging_tickets: BTreeSet::new(),
             hanging_operation: None,
-            fresh: false,
+            never_ran: false,
             last_id: 0,
             verdicts: BTreeMap::new(),
             pending_probes: Vec::new(),
@@ -100,7 +100,7 @@ impl World {
 
     fn listing(&self) -> Input {
         Input::Listed {
-            ended_count: self.agent.ended_count(),
+            ended_operation_count: self.agent.ended_operation_count(),
             inventory: self.inventory.clone(),
         }
     }
@@ -313,22 +313,22 @@ impl World {
     /// Runs a command that plays the leader's part. Returns false if `name` is not such a command.
     fn leader_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
-            // pod UID SPEC
-            "pod" => {
+            // define-pod UID SPEC
+            "define-pod" => {
                 let uid = words.word()?;
                 let object = object(uid, words.word()?)?;
                 self.pods.insert(uid.to_owned(), object);
             }
-            // unique UID: gives the pod a StatefulSet as its owner, which makes the pod unique.
-            "unique" => {
+            // make-unique UID: makes a StatefulSet own the pod. A "unique" pod must never run on two machines at once.
+            "make-unique" => {
                 let object = self.pods.get_mut(words.word()?).ok_or("no such pod")?;
                 object["metadata"]["ownerReferences"] = json!([
                     {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true}
                 ]);
             }
-            "fresh" => self.fresh = !self.fresh,
-            // lease UNTIL [start]: grants a lease until that second. With `start`, unique pods may also start.
-            "lease" => {
+            "toggle-never-ran" => self.never_ran = !self.never_ran,
+            // grant-lease UNTIL [allow-start]: unique pods may run until that second; with `allow-start`, also start.
+            "grant-lease" => {
                 let until = Duration::from_secs(words.number()?);
                 let (leader_term, start) = (self.leader_term, words.word().is_ok());
                 self.feed(Input::LeaseGrant(LeaseGrant {
@@ -337,22 +337,22 @@ impl World {
                     start,
                 }));
             }
-            // map NAME DATA
-            "map" => {
+            // define-config-map NAME DATA
+            "define-config-map" => {
                 let name = words.word()?.to_owned();
                 self.maps.insert(name, serde_json::from_str(words.word()?)?);
             }
-            // full [UID…] sends the node's complete set of pods. assign UID… adds or updates pods.
-            "full" | "assign" => {
+            // assign-full-set [UID…] replaces all pods of the node. assign UID… adds or updates pods.
+            "assign-full-set" | "assign" => {
                 let uids: Vec<&str> = words.0.by_ref().collect();
-                self.send_desired(name == "full", &uids, Vec::new());
+                self.send_desired(name == "assign-full-set", &uids, Vec::new());
             }
-            "remove" => {
+            "unassign" => {
                 let uid = words.word()?.to_owned();
                 self.send_desired(false, &[], vec![uid]);
             }
-            // delete UID GRACE: the leader marks the pod as deleted and sends it.
-            "delete" => {
+            // mark-deleted UID GRACE: the leader marks the pod as deleted and sends it.
+            "mark-deleted" => {
                 let uid = words.word()?;
                 let grace: i64 = words.number()?;
                 let meta = &mut self.pods.get_mut(uid).ok_or("no such pod")?["metadata"];
@@ -360,14 +360,14 @@ impl World {
                 meta["deletionGracePeriodSeconds"] = json!(grace);
                 self.send_desired(false, &[uid], Vec::new());
             }
-            // restore UID: undoes the pod's deletion, as if the leader had restored an older state.
-            "restore" => {
+            // undo-deletion UID: undoes the pod's deletion, as if the leader had restored an older state.
+            "undo-deletion" => {
                 let uid = words.word()?;
                 let meta = &mut self.pods.get_mut(uid).ok_or("no such pod")?["metadata"];
                 meta["deletionTimestamp"].take();
             }
-            // leader_term EPOCH TERM
-            "leader_term" => {
+            // set-leader-term EPOCH TERM
+            "set-leader-term" => {
                 self.leader_term = LeaderTerm {
                     epoch: words.number()?,
                     term: words.number()?,
@@ -381,12 +381,12 @@ impl World {
     /// Runs a command for the runtime and its containers. Returns false if `name` is not such a command.
     fn runtime_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
-            "list" => {
+            "send-inventory" => {
                 let listing_input = self.listing();
                 self.feed(listing_input);
             }
-            // exit UID CONTAINER CODE
-            "exit" => {
+            // exit-container UID CONTAINER CODE
+            "exit-container" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let code = words.number()?;
                 self.exit_containers(|c| c.pod.uid == uid && c.name == name, code);
@@ -401,7 +401,7 @@ impl World {
                 let listing_input = self.listing();
                 self.feed(listing_input);
             }
-            "lose" => {
+            "lose-containers" => {
                 let uid = words.word()?;
                 self.inventory.containers.retain(|c| c.pod.uid != uid);
                 self.inventory.sandboxes.retain(|s| s.pod.uid != uid);
@@ -411,37 +411,37 @@ impl World {
                 let what = words.word()?.to_owned();
                 let failure = match words.word()? {
                     "pull" => Failure::Pull,
-                    "never" => Failure::NeverPull,
+                    "never-pull" => Failure::NeverPull,
                     "start" => Failure::Start,
                     "other" => Failure::Other,
                     how => return Err(format!("unknown failure {how}").into()),
                 };
                 self.failures.insert(what, failure);
             }
-            "mend" => self.failures.clear(),
+            "clear-failures" => self.failures.clear(),
             // hang OPERATION: from now on, operations of this kind never end.
             "hang" => self.hanging_operation = Some(words.word()?.to_owned()),
-            // stops UID: operations that hang end, and all containers are killed.
-            "stops" => {
+            // kill-all-and-unblock UID: kills all containers, and lets the hanging operations succeed.
+            "kill-all-and-unblock" => {
                 self.hanging_operation = None;
                 self.exit_containers(|_| true, 137); // 128 + SIGKILL
                 let uid = words.word()?;
-                self.end_hanging(uid);
+                self.finish_hanging_operations(uid);
             }
-            // finish UID: operations that hang succeed.
-            "finish" => {
+            // unblock UID: lets the hanging operations succeed.
+            "unblock" => {
                 self.hanging_operation = None;
                 let uid = words.word()?;
-                self.end_hanging(uid);
+                self.finish_hanging_operations(uid);
             }
-            "short" => self.measure(words)?,
-            "engine" => self.print_inventory(),
+            "measure-resource" => self.measure_resource(words)?,
+            "print-inventory" => self.print_inventory(),
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn end_hanging(&mut self, uid: &str) {
+    fn finish_hanging_operations(&mut self, uid: &str) {
         for ticket in std::mem::take(&mut self.hanging_tickets) {
             self.feed(Input::Performed {
                 ticket,
@@ -487,21 +487,21 @@ impl World {
                     }
                 }
             }
-            // probe KIND RESULT: from now on, probes of this kind have this result.
-            "probe" => {
+            // set-probe-result KIND RESULT: from now on, probes of this kind have this result.
+            "set-probe-result" => {
                 let word = words.word()?;
                 let mut kinds = ProbeKind::ALL.into_iter().map(ProbeKind::name);
                 let kind = kinds.find(|kind| *kind == word).ok_or("no such probe")?;
                 let verdict = match words.word()? {
                     "succeeds" => Verdict::Succeeded,
                     "fails" => Verdict::Failed("no".to_owned()),
-                    "errs" => Verdict::Errored("no port".to_owned()),
+                    "errors" => Verdict::Errored("no port".to_owned()),
                     other => return Err(format!("unknown result {other}").into()),
                 };
                 self.verdicts.insert(kind, verdict);
             }
-            // log-of UID CONTAINER: prints the ids of the container's newest and previous start.
-            "log-of" => {
+            // print-container-ids UID CONTAINER: prints the ids of the container's newest and previous start.
+            "print-container-ids" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let newest = self.agent.container_id(uid, name, false);
                 let previous = self.agent.container_id(uid, name, true);
@@ -523,14 +523,15 @@ fn lifecycle() {
     run_script("lifecycle");
 }
 
+/// Conformance: `restart-policy-status`, `failing-pod-reason`, `failing-pod-deletable`, `liveness-restart-count`.
 #[test]
-fn restart_policy_status_and_failing_pod_reason_and_failing_pod_deletable_and_liveness_restart_count()
- {
+fn containers_restart_according_to_the_restart_policy() {
     run_script("restarts");
 }
 
+/// Conformance: `pod-active-deadline`.
 #[test]
-fn pod_active_deadline() {
+fn a_pod_fails_when_its_active_deadline_has_passed() {
     run_script("deadline");
 }
 
@@ -539,8 +540,9 @@ fn images() {
     run_script("images");
 }
 
+/// Conformance: `init-then-app-always`, `init-then-app-never`, `init-fails-always`, `init-fails-never`.
 #[test]
-fn init_then_app_always_and_init_then_app_never_and_init_fails_always_and_init_fails_never() {
+fn init_containers_run_in_order_before_the_other_containers() {
     run_script("init");
 }
 

@@ -42,7 +42,7 @@ pub struct DesiredPod {
     pub(super) pod: Pod,
     /// No other node can ever have run this pod. If the pod is unique, it may therefore start as soon as it gets its
     /// first lease.
-    pub(super) fresh: bool,
+    pub(super) never_ran: bool,
     /// The ConfigMaps, Secrets and claims that the pod refers to.
     pub(super) reads: BTreeSet<ReadTarget>,
     /// The hash of each container's definition, by container name.
@@ -50,8 +50,8 @@ pub struct DesiredPod {
 }
 
 impl DesiredPod {
-    /// Wraps a pod that is bound to this node. `fresh` means that no other node can ever have run the pod.
-    pub fn new(pod: Pod, fresh: bool) -> Self {
+    /// Wraps a pod that is bound to this node. `never_ran` means that no other node can ever have run the pod.
+    pub fn new(pod: Pod, never_ran: bool) -> Self {
         let spec = pod.spec.iter();
         let containers = spec.flat_map(|spec| {
             let init = spec.init_containers.iter().flatten();
@@ -63,7 +63,7 @@ impl DesiredPod {
             hashes: containers.chain(&ephemeral).map(hash).collect(),
             reads: objects_read_by(&pod),
             pod,
-            fresh,
+            never_ran,
         }
     }
 
@@ -125,7 +125,7 @@ pub struct SandboxSpec {
     pub share_processes: bool,
     /// The pod's user namespace. It decides whether root in the containers is also root on the host.
     #[serde(default)]
-    pub users: PodUsers,
+    pub users: UserNamespaceMode,
     /// Ports to publish on the host; empty if `host_network` is set.
     pub ports: Vec<PortMapping>,
     /// Lines for the hosts file: address and names.
@@ -142,15 +142,15 @@ pub struct SandboxSpec {
     pub sysctls: BTreeMap<String, String>,
     /// The pod may access the cloud's metadata service. That service treats the pod's requests as if they came from the
     /// machine itself.
-    #[serde(default)]
-    pub asks_cloud: bool,
+    #[serde(rename = "asks_cloud", default)]
+    pub metadata_access: bool,
     /// Seconds that its containers get to stop if the agent no longer has the pod's definition.
     pub grace_seconds: u64,
 }
 
 /// The user namespace of a pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PodUsers {
+pub enum UserNamespaceMode {
     /// The host's namespace.
     Host,
     /// Its own namespace if the node supports user namespaces, otherwise the host's.
@@ -160,7 +160,7 @@ pub enum PodUsers {
     Own,
 }
 
-impl PodUsers {
+impl UserNamespaceMode {
     /// Checks that the pod may run in the host's user namespace. Fails if the pod requires its own namespace. `reason`
     /// explains why this node cannot provide one.
     pub fn check_host_users_allowed(self, reason: &str) -> Result<(), String> {
@@ -253,9 +253,11 @@ pub struct ContainerSpec {
     #[serde(default)]
     pub no_new_privileges: bool,
     /// Whether it may use all system calls: its seccomp profile is `Unconfined`.
-    pub all_system_calls: bool,
+    #[serde(rename = "all_system_calls")]
+    pub seccomp_unconfined: bool,
     /// Whether its AppArmor profile is `Unconfined`.
-    pub without_app_armor: bool,
+    #[serde(rename = "without_app_armor")]
+    pub app_armor_unconfined: bool,
     /// Capabilities to add, without `CAP_`.
     pub capabilities_add: Vec<String>,
     /// Capabilities to drop, without `CAP_`.
@@ -269,8 +271,8 @@ pub struct ContainerSpec {
     #[serde(default)]
     pub share_processes: bool,
     /// The id of another running container whose processes this container sees.
-    #[serde(default)]
-    pub beside: Option<String>,
+    #[serde(rename = "beside", default)]
+    pub target_container_id: Option<String>,
     /// Standard input stays open.
     pub stdin: bool,
     /// Standard input is closed when the first attached client disconnects.

@@ -65,11 +65,11 @@ fn render(ledger: &Ledger) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::machines::MonthLine;
+    use crate::control::machines::SizeCosts;
 
     #[test]
     fn the_output_shows_the_total_cost_of_the_month() {
-        let line = MonthLine {
+        let line = SizeCosts {
             running: 3,
             hours: 1_500.0,
             cost: 3_300.0,

@@ -10,12 +10,12 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
+use super::change_reporter::ChangeReporter;
 use super::cluster::{
     ClusterSettings, LocalCluster, LocalNode, POLL_INTERVAL, shared_ingress_addresses,
 };
 use super::edges::NODES_MAX;
 use super::helper::{Runner, RuntimeArgs};
-use super::news::ChangeReporter;
 use super::progress::Progress;
 use super::{edges, kubeconfig, leftovers, print, print_stderr, signals};
 use crate::env::entropy::Entropy;

@@ -35,7 +35,7 @@ use crate::env::probe::NetworkProber;
 use crate::env::process::{ProcessRuntime, WEB_IMAGE};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 use crate::env::tcp::Tcp;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::node::StartError;
 
 /// The tag of the image that contains this program's built-in web server. The process runtime accepts any tag.

@@ -75,7 +75,7 @@ impl TokenArgs {
             token: self.name.clone(),
             nodes: self.nodes.clone(),
             labels: self.labels.iter().cloned().collect(),
-            ends: expires_at.map(|time| time.as_secs()),
+            expires_at: expires_at.map(|time| time.as_secs()),
         };
         let token = JoinTokenIssuer::new(&secret).sign(&allowed);
         super::print(format_args!("{token}\n"));

@@ -7,6 +7,7 @@
 
 pub mod access;
 mod addresses;
+mod change_reporter;
 pub mod client;
 mod cluster;
 mod cost;
@@ -23,7 +24,6 @@ mod kubeconfig;
 mod leftovers;
 mod machine;
 mod manifests;
-mod news;
 mod output;
 pub mod pause;
 mod progress;

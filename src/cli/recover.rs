@@ -201,7 +201,7 @@ fn render(recovery: &Recovery) -> String {
         let last_entry = format!("term {} entry {}", member.last_term, member.last_index);
         let is_winner = member.name == record.winner;
         // `dead` has the evidence that the member is dead. It is empty for a survivor.
-        table.add_row(match (member.dead.as_str(), is_winner) {
+        table.add_row(match (member.dead_reason.as_str(), is_winner) {
             ("", true) => row(last_entry, "survives; its log wins"),
             ("", false) => row(last_entry, "survives"),
             (evidence, _) => row(String::new(), &format!("dead: {evidence}")),
@@ -230,7 +230,7 @@ mod tests {
             name: name.into(),
             incarnation: "00000000000000aa".into(),
             role: "voter".into(),
-            dead: dead.into(),
+            dead_reason: dead.into(),
             last_term: 3,
             last_index: 40,
         };

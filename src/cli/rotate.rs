@@ -301,7 +301,7 @@ impl SecretCheck {
         let handshake = async {
             let dialled = dial_any(&*self.network, &node.address, None).await;
             let ((outbox, mut inbox), peer_role) = dialled.ok()?;
-            let call = Call::Who;
+            let call = Call::GetIdentity;
             outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
             match inbox.next().await?.ok()? {
                 FromListener::Answer { answer, .. } => answer.ok()?.trusted_part(&peer_role),
@@ -309,7 +309,7 @@ impl SecretCheck {
             }
         };
         let answer = timeout(ANSWER_TIMEOUT, handshake).await;
-        matches!(answer, Ok(Some(Answer::Who(who))) if who.contact.name == node.name)
+        matches!(answer, Ok(Some(Answer::Identity(who))) if who.contact.name == node.name)
     }
 }
 
@@ -366,12 +366,12 @@ mod tests {
             id: PeerId(1),
             contact: contact(1),
             cluster: None,
-            called: false,
-            bootstraps: false,
+            contacted_by_leader: false,
+            is_bootstrapping: false,
             leader: None,
             members: Vec::new(),
-            apis: Vec::new(),
-            replicas: Vec::new(),
+            api_addresses: Vec::new(),
+            peer_addresses: Vec::new(),
         }
     }
 
@@ -389,7 +389,7 @@ mod tests {
                 if let Some(Ok(FromDialler::Call { id, .. })) = greeted.inbox.next().await {
                     let answer = FromListener::Answer {
                         id,
-                        answer: Ok(Answer::Who(identity())),
+                        answer: Ok(Answer::Identity(identity())),
                     };
                     greeted.outbox.send(&answer).unwrap();
                     let _ = greeted.inbox.next().await;

@@ -29,7 +29,7 @@ use crate::env::allocator::release_memory_loop;
 use crate::env::bucket::{self, Bucket};
 use crate::env::objects::Objects;
 use crate::env::runtime::RuntimeOptions;
-use crate::env::workers;
+use crate::env::worker_threads;
 use crate::node::{self, FinalSave, Node, Options};
 use crate::resource::PodSecurity;
 use crate::resource::request::names;
@@ -207,7 +207,7 @@ impl RunArgs {
             let _ = rustix::process::set_parent_process_death_signal(sigkill);
         }
         start_logging(&self.log);
-        workers::stop_on_panic();
+        worker_threads::stop_on_panic();
         machine::raise_open_files_limit();
         super::run_in_actix(self.serve(input))
     }

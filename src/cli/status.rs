@@ -2,7 +2,7 @@
 //!
 //! It only uses the public API.
 
-mod ways;
+mod transports;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -216,7 +216,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
         *phases.entry(phase.to_owned()).or_default() += 1;
     }
     Overview {
-        transport_lines: ways::describe(nodes),
+        transport_lines: transports::describe(nodes),
         cluster,
         nodes: nodes.iter().map(summarise_node).collect(),
         pods: phases,
@@ -245,7 +245,7 @@ fn render(overview: &Overview) -> String {
         cluster.recovery.as_ref().map(recovery_line),
         cluster.restore.as_deref().map(restore_lines),
         cluster.snapshots.as_deref().map(snapshot_line),
-        cluster.room.as_deref().map(quota_line),
+        cluster.quota.as_deref().map(quota_line),
     ];
     for line in lines.iter().flatten() {
         // Both `text` and `line` end with a blank line. Keep only the last blank line.
@@ -310,7 +310,7 @@ fn quota_line(quota_status: &StateQuotaStatus) -> String {
     let StateQuotaStatus {
         used_bytes,
         quota_bytes,
-        smallest,
+        limiting_node,
     } = quota_status;
     let (used_mib, quota_mib) = (used_bytes >> 20, quota_bytes >> 20);
     let full_warning = if quota_status.is_full() {
@@ -318,7 +318,9 @@ fn quota_line(quota_status: &StateQuotaStatus) -> String {
     } else {
         ""
     };
-    format!("state {used_mib} of {quota_mib} MiB (--state-quota of {smallest}){full_warning}\n\n")
+    format!(
+        "state {used_mib} of {quota_mib} MiB (--state-quota of {limiting_node}){full_warning}\n\n"
+    )
 }
 
 /// The line about snapshots.
@@ -393,7 +395,7 @@ mod tests {
             recovery: None,
             restore: None,
             snapshots: None,
-            room: None,
+            quota: None,
             members: vec![member],
         };
         let ready = json!([{"type": "Ready", "status": "True"}]);
@@ -467,10 +469,10 @@ mod tests {
     fn a_full_state_quota_is_shown() {
         let mut overview = example();
         let mut line = |used_bytes| {
-            overview.cluster.room = Some(Box::new(StateQuotaStatus {
+            overview.cluster.quota = Some(Box::new(StateQuotaStatus {
                 used_bytes,
                 quota_bytes: 100 << 20,
-                smallest: "n2".into(),
+                limiting_node: "n2".into(),
             }));
             render(&overview).lines().nth(1).unwrap().to_owned()
         };

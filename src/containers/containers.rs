@@ -386,12 +386,12 @@ impl Containers {
         Ok([bundle::UPPER, bundle::LOG, &rotated_log].map(|name| directory.join(name)))
     }
 
-    /// Connects to a running container's output and input. If `last_input` is true, closing the returned `stdin` also
+    /// Connects to a running container's output and input. If `stdin_once` is true, closing the returned `stdin` also
     /// closes the container's input, so the container reads end of file.
-    pub fn attach(&self, id: &str, last_input: bool) -> Result<AttachedStreams, Error> {
+    pub fn attach(&self, id: &str, stdin_once: bool) -> Result<AttachedStreams, Error> {
         let request = Request::Attach {
             directory: self.directory(id)?,
-            last_input,
+            stdin_once,
         };
         let attach = || match self.send_request(&request, &[])?.receive()? {
             Some((Answer::Attached { outputs }, files)) => {
@@ -430,7 +430,7 @@ impl Containers {
             // An earlier attempt may have failed halfway. If `PROGRAM_FILE` is gone, no keeper runs, and no keeper can
             // be started.
             if state.join(PROGRAM_FILE).exists() {
-                let answer = self.send_request(&Request::End, &[])?.receive()?;
+                let answer = self.send_request(&Request::Exit, &[])?.receive()?;
                 if let Some((Answer::Failed(failure), _)) = answer {
                     return Err(io::Error::other(failure));
                 }

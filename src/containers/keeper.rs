@@ -57,14 +57,16 @@ pub(crate) enum Request {
     Attach {
         directory: PathBuf,
         /// Whether the container's standard input ends when this client closes its copy.
-        last_input: bool,
+        #[serde(rename = "last_input")]
+        stdin_once: bool,
     },
     /// Get a message for every container that ends: its id and a newline. An empty line first confirms the request.
     Watch,
     /// Close the connection when the container in this directory has ended, or at once if the container is unknown.
     Wait(PathBuf),
     /// Exit, if no container runs.
-    End,
+    #[serde(rename = "End")]
+    Exit,
 }
 
 /// A container to start.
@@ -85,7 +87,8 @@ pub(crate) enum PidNamespace {
     Own,
     Host,
     /// The existing namespace that is mounted on this file.
-    Of(PathBuf),
+    #[serde(rename = "Of")]
+    Join(PathBuf),
 }
 
 /// Answers of the keeper.
@@ -250,7 +253,7 @@ impl Keeper {
             Ok(Some((
                 Request::Attach {
                     directory,
-                    last_input,
+                    stdin_once,
                 },
                 _,
             ))) => {
@@ -258,7 +261,7 @@ impl Keeper {
                 let child = children.find(|child| child.directory == directory);
                 let attached = child
                     .ok_or_else(|| io::Error::other("the container does not run"))
-                    .and_then(|child| child.attach(last_input));
+                    .and_then(|child| child.attach(stdin_once));
                 match attached {
                     Ok((outputs, files)) => {
                         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
@@ -287,7 +290,7 @@ impl Keeper {
                     child.waiters.push(client);
                 }
             }
-            Ok(Some((Request::End, _))) => {
+            Ok(Some((Request::Exit, _))) => {
                 self.write_exit_files();
                 if self.children.is_empty() && self.unwritten_exits.is_empty() {
                     std::process::exit(0);

@@ -32,7 +32,8 @@ const ATTEMPTS_MAX: usize = 5;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PlainCommand {
     /// The program and its arguments; not empty.
-    pub line: Vec<String>,
+    #[serde(rename = "line")]
+    pub argv: Vec<String>,
     /// The complete environment. If a variable is set twice, the last value is used.
     pub env: Vec<(String, String)>,
     /// The working directory.
@@ -153,9 +154,9 @@ fn load_command(directory: &Path) -> io::Result<Command> {
     let description: PlainCommand =
         bundle::read(directory, COMMAND_FILE)?.ok_or(io::ErrorKind::NotFound)?;
     fs::remove_file(directory.join(COMMAND_FILE))?;
-    let mut command = Command::new(&description.line[0]);
+    let mut command = Command::new(&description.argv[0]);
     command
-        .args(&description.line[1..])
+        .args(&description.argv[1..])
         .env_clear()
         .envs(description.env);
     command

@@ -47,12 +47,13 @@ pub struct SandboxDescription {
     pub share_processes: bool,
     /// The sysctls to set in the sandbox's network and IPC namespaces.
     pub sysctls: BTreeMap<String, String>,
-    /// Enables a user namespace. This is the host uid of root in the sandbox, and the start of a range of `users` ids
-    /// that no other sandbox uses.
-    pub first_user: Option<u32>,
+    /// Enables a user namespace. This is the host uid of root in the sandbox, and the start of a range of `id_count`
+    /// ids that no other sandbox uses.
+    #[serde(rename = "first_user")]
+    pub first_host_id: Option<u32>,
     /// How many users and groups that user namespace has.
-    #[serde(default)]
-    pub users: u32,
+    #[serde(rename = "users", default)]
+    pub id_count: u32,
     /// The caller's own data.
     pub labels: BTreeMap<String, String>,
 }
@@ -73,13 +74,15 @@ enum HelperMessage {
     /// The agent asks for the namespaces of this sandbox.
     Make(SandboxDescription),
     /// The user namespace exists, but has no id mappings yet.
-    Users,
+    #[serde(rename = "Users")]
+    UserNamespaceMade,
     /// The agent has written the id mappings.
     UsersMapped,
     /// The namespaces exist. Contains the pid of the pause process, if the sandbox has one.
     Made(Option<i32>),
     /// The agent has recorded the pause process. Without this message the helper ends that process.
-    Kept,
+    #[serde(rename = "Kept")]
+    PauseRecorded,
     Failed(String),
 }
 
@@ -109,7 +112,7 @@ impl Sandbox {
             },
             users: self
                 .description
-                .first_user
+                .first_host_id
                 .map(|first_host_id| UserNamespace {
                     file: self.directory.join("user"),
                     first_host_id,
@@ -153,13 +156,13 @@ impl Sandbox {
         wire.send(&HelperMessage::Make(self.description.clone()), &[])?;
         let pause_pid = loop {
             match wire.receive()? {
-                Some((HelperMessage::Users, _)) => {
-                    let first = self.description.first_user.unwrap_or_default();
-                    let users = self.description.users;
+                Some((HelperMessage::UserNamespaceMade, _)) => {
+                    let first = self.description.first_host_id.unwrap_or_default();
+                    let id_count = self.description.id_count;
                     for map in ["uid_map", "gid_map"] {
                         fs::write(
                             format!("/proc/{helper_pid}/{map}"),
-                            format!("0 {first} {users}"),
+                            format!("0 {first} {id_count}"),
                         )?;
                     }
                     wire.send(&HelperMessage::UsersMapped, &[])?;
@@ -190,7 +193,7 @@ impl Sandbox {
             pause::record(&self.directory, pause_pid)?;
         }
         crate::bundle::write(&self.directory, DESCRIPTION_FILE, &self.description)?;
-        wire.send(&HelperMessage::Kept, &[])
+        wire.send(&HelperMessage::PauseRecorded, &[])
     }
 
     fn namespace_files(&self) -> impl Iterator<Item = &'static str> {
@@ -199,7 +202,7 @@ impl Sandbox {
             ("ipc", !self.description.host_ipc),
             ("uts", true),
             ("pid", self.description.share_processes),
-            ("user", self.description.first_user.is_some()),
+            ("user", self.description.first_host_id.is_some()),
         ];
         namespaces
             .into_iter()
@@ -291,7 +294,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
         .send(&message, &[])
         .and_then(|()| wire.receive::<HelperMessage>());
     if let Some(mut pause) = pause
-        && !matches!(answer, Ok(Some((HelperMessage::Kept, _))))
+        && !matches!(answer, Ok(Some((HelperMessage::PauseRecorded, _))))
     {
         pause.kill()?;
         pause.wait()?;
@@ -300,10 +303,10 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
 }
 
 fn create_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Result<()> {
-    if description.first_user.is_some() {
+    if description.first_host_id.is_some() {
         // The user namespace comes first, so that it owns the others: root in it may then change its own network.
         kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWUSER)?;
-        wire.send(&HelperMessage::Users, &[])?;
+        wire.send(&HelperMessage::UserNamespaceMade, &[])?;
         wire.receive::<HelperMessage>()?;
     }
     let mut flags = UnshareFlags::NEWUTS;
@@ -313,7 +316,7 @@ fn create_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Resul
     if !description.host_network {
         crate::loopback::bring_up()?;
     }
-    if description.first_user.is_some() {
+    if description.first_host_id.is_some() {
         // The kernel lets only root of the user namespace change the `kernel.*` sysctls, so become that user.
         set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
         set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;

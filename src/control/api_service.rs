@@ -266,8 +266,10 @@ mod tests {
 
     /// The Service exists, and is created again after a deletion. Its endpoints are the ready members whose API is not
     /// limited to loopback.
+    ///
+    /// Conformance: `apiserver-service`, `apiserver-endpoints`.
     #[test]
-    fn apiserver_service_and_apiserver_endpoints() {
+    fn the_kubernetes_service_points_at_the_ready_members() {
         let mut world = World::new();
         let slices = GarbageCollector::<EndpointSlice>::default();
         let endpoints = GarbageCollector::<Endpoints>::default();

@@ -28,7 +28,7 @@ use crate::resource::cache::nodes::{
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
-pub use ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, MonthLine};
+pub use ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, SizeCosts};
 pub use pending::PendingPods;
 use pending::PendingRequests;
 

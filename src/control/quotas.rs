@@ -162,9 +162,9 @@ mod tests {
         world.get("resourcequotas/default/q").unwrap()["status"]["used"].clone()
     }
 
-    /// A new quota promptly gets a status with its limits and the current usage.
+    /// Conformance: `quota-status-prompt`.
     #[test]
-    fn quota_status_prompt() {
+    fn a_new_quota_promptly_gets_a_status_with_its_limits_and_usage() {
         let mut world = World::new();
         world.create("pods", pod("before", "1"));
         world.create(
@@ -197,9 +197,11 @@ mod tests {
     }
 
     /// Creating an object adds its usage in the same write. The controller subtracts the usage after the deletion.
+    ///
+    /// Conformance: `quota-counts-configmap`, `quota-counts-secret`, `quota-counts-service`, `quota-counts-replicaset`.
+    /// Conformance: `quota-counts-rc`.
     #[test]
-    fn quota_counts_configmap_and_quota_counts_secret_and_quota_counts_service_and_quota_counts_replicaset_and_quota_counts_rc()
-     {
+    fn usage_follows_the_creation_and_deletion_of_objects() {
         let labels = json!({"a": "b"});
         let template = crate::control::world::template(&labels, "i:1");
         let zero_replicas_spec = json!({"replicas": 0, "template": template});
@@ -241,9 +243,9 @@ mod tests {
         }
     }
 
-    /// A pod's requests count as used until the pod is deleted.
+    /// Conformance: `quota-counts-pod`.
     #[test]
-    fn quota_counts_pod() {
+    fn a_pods_requests_count_as_used_until_the_pod_is_deleted() {
         let mut world = World::new();
         world.create("resourcequotas", quota(&json!({"requests.cpu": "1"})));
         world.create("pods", pod("a", "700m"));
@@ -254,9 +256,9 @@ mod tests {
         world.create("pods", pod("b", "1"));
     }
 
-    /// The controller corrects a status that a client has overwritten.
+    /// Conformance: `quota-status-write`.
     #[test]
-    fn quota_status_write() {
+    fn the_controller_corrects_a_status_that_a_client_has_overwritten() {
         let mut world = World::new();
         world.create("resourcequotas", quota(&json!({"pods": "3"})));
         world.settle(&[&ResourceQuotas]);

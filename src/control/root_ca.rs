@@ -214,8 +214,10 @@ mod tests {
     use crate::control::world::World;
 
     /// Each namespace gets the ConfigMap, and the ConfigMap is restored if it is deleted or changed.
+    ///
+    /// Conformance: `root-ca-configmap`.
     #[test]
-    fn root_ca_configmap() {
+    fn each_namespace_gets_and_keeps_the_root_ca_config_map() {
         let mut world = World::new();
         let root_ca = RootCa::new(|| Some("PEM".to_owned()));
         let bootstrap = Bootstrap::default();

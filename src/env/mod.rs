@@ -10,7 +10,7 @@ mod cgroup_usage;
 pub mod checkpoint;
 pub mod clock;
 pub mod cloud;
-pub mod crowd;
+pub mod connection_limiter;
 pub mod data_plane;
 pub mod docker;
 pub mod entropy;
@@ -39,7 +39,7 @@ pub mod tls;
 mod trees;
 pub mod turns;
 pub mod volumes;
-pub mod workers;
+pub mod worker_threads;
 
 use std::rc::Rc;
 
@@ -67,5 +67,5 @@ pub struct Env {
     /// Queries the cloud provider about virtual machines.
     pub cloud: Rc<dyn cloud::Cloud>,
     /// A pool of threads for long computations. It has nothing to do with worker nodes.
-    pub workers: workers::WorkerThreads,
+    pub workers: worker_threads::WorkerThreads,
 }

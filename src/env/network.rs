@@ -32,7 +32,7 @@ pub enum PeerRole {
     /// A node that joined with a token.
     Worker(Rc<WorkerCertificate>),
     /// A peer without a valid certificate. It may be a node that wants to exchange its join token for a certificate.
-    Stranger,
+    Unauthenticated,
 }
 
 /// The other end of an accepted connection.

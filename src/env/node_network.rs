@@ -182,7 +182,7 @@ impl NodeNetwork {
         let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
         let connected = self.with_network(|network| {
             let address = network.attach(namespace, pod, None).map_err(engine_error)?;
-            let allowed = network.set_metadata_access(pod, spec.asks_cloud);
+            let allowed = network.set_metadata_access(pod, spec.metadata_access);
             allowed.map_err(engine_error)?;
             let published = network.publish(pod, &ports);
             published.map_err(|error| match error {

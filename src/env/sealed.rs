@@ -13,7 +13,7 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt};
-use kagero_trust::vault::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject, TAG_BYTES};
+use kagero_trust::sealed_object::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedObject, TAG_BYTES};
 
 use super::entropy::Entropy;
 use super::network::Network;

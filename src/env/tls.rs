@@ -10,12 +10,12 @@
 //!
 //! Kernel TLS is not used. It would save less than a second of CPU for each GiB, and would need `unsafe` code.
 
+mod client;
 mod crypto;
 mod first_byte;
-mod greeter;
+mod handshake_listener;
 mod keys;
 mod recheck;
-mod user;
 mod verifiers;
 
 #[cfg(test)]
@@ -33,14 +33,14 @@ use kagero_trust::ClusterSecret;
 use rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+pub use client::TlsClient;
 pub(super) use crypto::provider;
 pub use keys::WorkerCredentials;
-pub use user::TlsClient;
 
 use super::clock::Clock;
 use super::entropy::Entropy;
 use super::network::{BoxStream, Listener, Network, PeerRole};
-use greeter::{HandshakeFn, HandshakeListener};
+use handshake_listener::{HandshakeFn, HandshakeListener};
 use keys::Keys;
 use recheck::{PeerKind, Recheck};
 use verifiers::identify_peer;
@@ -257,7 +257,7 @@ impl Network for TlsNetwork {
             };
             let now = SystemTime::from(clock.wall());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::User);
-            Box::pin(greeter::handshake_with_client(
+            Box::pin(handshake_listener::handshake_with_client(
                 stream,
                 config,
                 authorities,

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::clock::Clock;
-use super::workers::with_owner;
+use super::worker_threads::with_owner;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
 const TIME_SLICE: Duration = Duration::from_millis(10);

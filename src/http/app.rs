@@ -15,7 +15,8 @@ use super::metrics::RequestLabels;
 use super::route::OriginalUri;
 use super::state::State;
 use super::{
-    answer, audit, discovery, eviction, flow, health, openapi, recovery, resources, rights, tokens,
+    access_control, answer, audit, discovery, eviction, flow, health, openapi, recovery, resources,
+    tokens,
 };
 use crate::resource::Status;
 
@@ -50,7 +51,7 @@ pub(super) fn app_with_context(
         .app_data(context)
         .configure(routes)
         .default_service(web::to(not_found))
-        .wrap(from_fn(rights::admit))
+        .wrap(from_fn(access_control::admit))
         .wrap(from_fn(record_request))
         .wrap(NormalizePath::new(TrailingSlash::Trim))
         .wrap(from_fn(save_original_uri))

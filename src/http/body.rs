@@ -13,7 +13,7 @@ use serde_json::json;
 use super::budget::{Bodies, CompleteBody, Reservation};
 use super::call::Call;
 use super::{failure, query};
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::limits::BODY_BYTES_MAX;
 use crate::resource::schema::document::{self, Document, DocumentError};
 use crate::resource::schema::json::memory_bytes;

@@ -13,7 +13,7 @@ use super::answer;
 use super::call::header;
 use super::context::Context;
 use super::extension;
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::custom::{self, Resource};
 use crate::resource::discovery::extensions::{self, Extension};

@@ -24,6 +24,7 @@ use hyper::{HeaderMap, StatusCode};
 pub(super) use lists::aggregated_groups;
 
 use self::request_info::RequestInfo;
+use super::access_control::{self, WhileAllowed};
 use super::budget::CompleteBody;
 use super::connection::SharedWriteTimeout;
 use super::context::Context;
@@ -31,7 +32,6 @@ use super::identity::Identity;
 use super::metrics::RequestLabels;
 use super::proxy;
 use super::query::Query;
-use super::rights::{self, WhileAllowed};
 use crate::actors::api::extension::{connect, set_request_headers};
 use crate::resource::Status;
 use crate::resource::discovery::extensions::Extension;
@@ -105,7 +105,7 @@ pub(super) async fn forward(
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let end_of_response = Box::pin(async move {
         let access = info.access();
-        let permission_lost = rights::until_permission_lost(&context, &identity, &access);
+        let permission_lost = access_control::until_permission_lost(&context, &identity, &access);
         if info.is_long_running() {
             permission_lost.await;
         } else {

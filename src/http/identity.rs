@@ -1,8 +1,8 @@
 //! [`Identity`]: the authenticated user of a request.
 //!
 //! Without a cluster secret, clients cannot authenticate. Such nodes listen on loopback only, and treat every client as
-//! the same administrator. The middleware in `rights.rs` authenticates each request once, and stores the result in the
-//! request.
+//! the same administrator. The middleware in `access_control.rs` authenticates each request once, and stores the result
+//! in the request.
 //!
 //! A user with the permission `impersonate` can send requests on behalf of other users (`kubectl --as`).
 
@@ -143,7 +143,7 @@ impl Identity {
         Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]), None)
     }
 
-    /// The identity that the middleware in `rights.rs` has stored in the request.
+    /// The identity that the middleware in `access_control.rs` has stored in the request.
     pub(super) fn of(request: &HttpRequest) -> Result<Self, Status> {
         let identity = request.extensions().get::<Self>().cloned();
         identity.ok_or_else(|| Status::internal("the request was not authenticated"))

@@ -7,6 +7,7 @@
 //! Protobuf responses and HTTP/2 are not supported.
 
 mod accept;
+mod access_control;
 mod adapter;
 mod answer;
 mod app;
@@ -48,7 +49,6 @@ mod registry;
 mod render;
 mod resources;
 mod reviews;
-mod rights;
 mod route;
 mod selection;
 mod server;

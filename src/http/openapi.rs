@@ -15,7 +15,7 @@ use super::context::Context;
 use super::documents;
 use super::extension;
 use super::identity::Identity;
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::custom::{self, Resource};
 use crate::resource::discovery::extensions::Extension;

@@ -27,7 +27,7 @@ use super::context::ask;
 use super::metrics::RequestLabels;
 use crate::actors::api::ports::into_stream;
 use crate::actors::protocol::messages::Consistency;
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.

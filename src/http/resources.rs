@@ -6,6 +6,7 @@ use actix_web::body::MessageBody;
 use actix_web::http::Method;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 
+use super::access_control::WhileAllowed;
 use super::audit::DisconnectGuard;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
@@ -14,13 +15,12 @@ use super::flow::BodyBytes;
 use super::identity::Identity;
 use super::metrics::RequestLabels;
 use super::query::Query;
-use super::rights::WhileAllowed;
 use super::route::{self, OriginalUri, ResourcePath, Route};
 use super::{
-    answer, body, discovery, exec, extension, list, logs, old_kinds, port_forward, proxy, read,
-    reviews, rights, tokens, usage, watch, write,
+    access_control, answer, body, discovery, exec, extension, list, logs, old_kinds, port_forward,
+    proxy, read, reviews, tokens, usage, watch, write,
 };
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::kinds::registry::{self, AnyKind};
@@ -98,7 +98,7 @@ async fn dispatch(
     };
     request.extensions_mut().insert(label);
     verb.check_supported(&resource_path)?;
-    let access = rights::required_access(verb, &resource_path, query.text("fieldSelector"));
+    let access = access_control::required_access(verb, &resource_path, query.text("fieldSelector"));
     let flow = context
         .authorize_and_take_seat(&identity, request, &access)
         .await?;
@@ -184,7 +184,10 @@ async fn respond_while_allowed(
         // Release the request's seat (its concurrency slot, see `flow.rs`), because the request now waits for a pod.
         call.flow.release_seat();
     }
-    let (permission_lost, upgrade) = (rights::permission_loss(&call, verb), call.upgrade.clone());
+    let (permission_lost, upgrade) = (
+        access_control::permission_loss(&call, verb),
+        call.upgrade.clone(),
+    );
     let response = respond(call, verb, request, body).await?;
     // An upgraded connection takes the future and closes itself. Otherwise the response body polls the future.
     Ok(match upgrade.close_when(permission_lost) {

@@ -7,7 +7,7 @@ use actix_web::http::Uri;
 
 use super::usage::{self, UsageTarget};
 use crate::resource::Status;
-use crate::resource::discovery::{extensions, measured};
+use crate::resource::discovery::{extensions, metrics_api};
 use crate::resource::kinds::registry::{AnyKind, find_served};
 use crate::resource::limits::{PATH_BYTES_MAX, truncated};
 use crate::store::View;
@@ -87,7 +87,12 @@ pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>,
         ["apis", group] => Ok(Route::Group(group)),
         ["api", version] => Ok(Route::Version("", version)),
         ["apis", group, version] => Ok(Route::Version(group, version)),
-        ["apis", measured::GROUP, measured::VERSION, ref rest @ ..] => {
+        [
+            "apis",
+            metrics_api::GROUP,
+            metrics_api::VERSION,
+            ref rest @ ..,
+        ] => {
             let route = usage::route(rest).map(Route::Usage);
             route.ok_or_else(|| Status::unknown_resource(path))
         }

@@ -30,11 +30,11 @@ use super::context::Context;
 use super::state::State;
 use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
-use crate::env::crowd::{ConnectionGuard, ConnectionLimiter};
+use crate::env::connection_limiter::{ConnectionGuard, ConnectionLimiter};
 use crate::env::network::{BoxStream, Listener, Remote};
 use crate::env::timers;
 use crate::env::turns::{Turn, Turns};
-use crate::env::workers::catch_panic_async;
+use crate::env::worker_threads::catch_panic_async;
 use crate::resource::limits::HEAD_BYTES_MAX;
 
 /// The maximum number of open connections. [`connections_max`] returns a lower limit if the process may open only a few
@@ -135,7 +135,7 @@ fn needs_token(context: &Context, peer: &Remote) -> bool {
 }
 
 /// Whether a response proves that the client is authenticated. An unauthenticated client gets either an error or, for a
-/// public path, a response with `Connection: close` (see `rights.rs`).
+/// public path, a response with `Connection: close` (see `access_control.rs`).
 fn proves_authentication<B>(response: &Response<B>) -> bool {
     let connection = response.headers().get(header::CONNECTION);
     response.status().as_u16() < 300 && connection.is_none_or(|connection| connection != "close")

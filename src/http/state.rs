@@ -14,7 +14,7 @@ use crate::env::audit::AuditLog;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::store::View;
 
 /// What the API needs from its node.

@@ -19,7 +19,7 @@ use super::query::Query;
 use crate::actors::protocol::messages::{Consistency, MeasureCluster};
 use crate::resource::Status;
 use crate::resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
-use crate::resource::discovery::measured::{self, API_VERSION};
+use crate::resource::discovery::metrics_api::{self, API_VERSION};
 use crate::resource::rbac::Access;
 use crate::resource::request::time;
 use crate::resource::schema::quantity::Quantity;
@@ -67,7 +67,7 @@ impl UsageTarget {
         };
         let verb = if name.is_some() { "get" } else { "list" };
         let namespace = namespace.unwrap_or_default();
-        let access = Access::to(verb, measured::GROUP, resource, namespace);
+        let access = Access::to(verb, metrics_api::GROUP, resource, namespace);
         access.named(name.as_deref().unwrap_or_default())
     }
 }

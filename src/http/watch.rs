@@ -570,7 +570,7 @@ fn error_line(status: &Status) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::workers::LONG_BYTES_MIN;
+    use crate::env::worker_threads::LONG_BYTES_MIN;
 
     #[test]
     fn thousands_of_watches_decode_a_short_change_on_another_thread() {

@@ -21,9 +21,9 @@ mod path;
 mod read_gate;
 mod server;
 mod spawner;
-mod stalls;
 mod table;
 mod upstream;
+mod write_timeout;
 
 #[cfg(test)]
 mod tests;

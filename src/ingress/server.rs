@@ -37,8 +37,8 @@ use crate::certificates::CertificateResolver;
 use crate::forward::{Client, Forwarder, text_response};
 use crate::read_gate::ReadGate;
 use crate::spawner::{CatchPanics, Spawner};
-use crate::stalls::WriteTimeoutStream;
 use crate::upstream::Upstream;
+use crate::write_timeout::WriteTimeoutStream;
 
 /// Longest time for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use actix::prelude::*;
 use prometheus::Registry;
 use tokio::sync::watch;
 
-use super::{Options, StartError, keepers};
+use super::{Options, StartError, background};
 use crate::actors::api::admission::Admission;
 use crate::actors::api::leader_only::LeaderOnly;
 use crate::actors::api::logs::PodConnector;
@@ -84,7 +84,7 @@ impl Consensus {
         let peer = RaftPeer::create(|ctx| {
             let peer = ctx.address();
             let archive_owner =
-                keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
+                background::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let addrs = (peer.clone(), rpc_client.clone());
             let (store_service, status_sender) =
                 start_store_service(env, options, id, addrs, sender, &metrics.cluster);
@@ -94,19 +94,19 @@ impl Consensus {
             let membership = Membership::new(id, peer.clone(), writer, rpc, voters, cloud).start();
             let writers = (&submit, store_service.clone().recipient());
             let inputs = (metrics.machines, cluster_view.clone());
-            let machines = keepers::machine_keeper(env, options, writers, inputs);
+            let machines = background::machine_keeper(env, options, writers, inputs);
             let addrs = (submit.clone(), peer.clone(), &membership);
             let sources = (&outbound, &cluster_view);
             let informer = start_informer(env, options, addrs, sources, metrics.cluster, machines);
             let mut leader_listeners = vec![
                 LeaderListener::of(&membership),
                 LeaderListener::of(&informer),
-                keepers::start_manifests(env, options, &submit, &peer),
-                keepers::start_quota_alarm(env, &submit, metrics.raft.quota_metrics()),
+                background::start_manifests(env, options, &submit, &peer),
+                background::start_quota_alarm(env, &submit, metrics.raft.quota_metrics()),
             ];
             let snapshot_actors = archive_owner.clone().map(|archive_owner| {
                 let reporting = (metrics.snapshots, status_sender);
-                keepers::start_snapshots(env, options, &submit, archive_owner, reporting)
+                background::start_snapshots(env, options, &submit, archive_owner, reporting)
             });
             let (save_now, snapshot_listeners) = snapshot_actors.unzip();
             leader_listeners.extend(snapshot_listeners.into_iter().flatten());

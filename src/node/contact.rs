@@ -78,7 +78,7 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
         boot_id: options.boot_id.clone(),
         may_vote: options.may_vote,
         labels: options.labels.clone(),
-        takes_commits: true,
+        supports_commit: true,
         supports_idle: true,
         state_quota: options.state_quota,
         pod_cidr: Some(options.pod_cidr.clone()),

@@ -14,7 +14,7 @@ use super::contact::cannot_listen;
 use super::{NodeActors, Options, StartError};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::registry::Registry;
-use crate::actors::registry::desk::ImageService;
+use crate::actors::registry::image_service::ImageService;
 use crate::env::Env;
 use crate::http::serve_registry;
 

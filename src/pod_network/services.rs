@@ -16,7 +16,7 @@
 //! A *slot* is a numbered entry in the map `endpoints`. For each connection, a chain picks one of the Service's slots.
 //! There is one chain for each *number* of slots, not one for each Service. So adding an endpoint changes only one or
 //! two map elements, even with 10,000 Services. At that size, kube-proxy can take minutes (kubernetes#139513). A Service
-//! without endpoints has no elements, and the chain `nobody` refuses its connections at once.
+//! without endpoints has no elements, and the chain `refuse` refuses its connections at once.
 //!
 //! IPv6 has the same table in the family `ip6`.
 
@@ -40,7 +40,8 @@ use crate::netlink::nftables::{Element, Nftables, Transaction, Value};
 use crate::slots::{Endpoint, fill_evenly, fill_sticky};
 use crate::wiring::{check_no_overlap, device_index};
 
-/// The nftables table of Services. All nodes of the machine share it.
+/// The nftables table of Services. Several nodes can run on one machine. They then share this table, and only one of
+/// them writes it.
 pub const TABLE: &str = "kagero_services";
 const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
@@ -75,10 +76,11 @@ struct PortState {
 #[derive(Debug)]
 pub struct Services {
     links: Links,
-    /// The route to `range`, with the gateway as its source.
+    /// The route to the ClusterIPs. Its source address is the node's own address in its pod range (the "gateway").
     route: Route,
     nftables: Nftables,
     conntrack: Conntrack,
+    /// The range of ClusterIPs (`--service-cidr`).
     range: Range,
     port_states: BTreeMap<Binding, PortState>,
     /// The nftables generation (the kernel's counter of rule changes) when the table was last checked. `None` until the

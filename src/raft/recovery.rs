@@ -102,7 +102,8 @@ pub struct RecoveryReport {
     #[serde(default)]
     pub contact: Bytes,
     /// Whether it is coordinating a recovery itself.
-    pub recovers: bool,
+    #[serde(rename = "recovers")]
+    pub is_coordinating: bool,
     /// Its Raft state, if it has any.
     pub summary: Option<RaftSummary>,
 }
@@ -210,7 +211,7 @@ pub enum RecoveryRefused {
         "nothing to recover: {name} hears a leader of epoch {epoch}. If that leader has just died, try \
          again in a few seconds"
     )]
-    LeaderLives {
+    LeaderAlive {
         /// The node's name.
         name: String,
         /// The leader's epoch.
@@ -319,9 +320,9 @@ impl Planner<'_> {
             let name = report.process.name.clone();
             if summary.hears_leader {
                 let epoch = summary.cluster.epoch;
-                return Err(RecoveryRefused::LeaderLives { name, epoch });
+                return Err(RecoveryRefused::LeaderAlive { name, epoch });
             }
-            if report.recovers {
+            if report.is_coordinating {
                 return Err(RecoveryRefused::AlreadyInProgress { name });
             }
         }

@@ -10,17 +10,17 @@
 //! manager [`BEFORE_FIRST_APPLY`].
 
 mod compare;
-mod form;
 mod managers;
 mod merge;
 mod set;
 #[cfg(test)]
 mod tests;
+mod value_type;
 
-pub use form::ValueType;
 pub use managers::{Conflict, Managers, Writer, last_applied_fields};
 pub use merge::{find_duplicate_key, merge};
 pub use set::FieldSet;
+pub use value_type::ValueType;
 
 /// The manager of all fields that an object has when the first configuration is applied to it. Kubernetes uses the
 /// same name.

@@ -11,12 +11,12 @@
 //! Kagero's simulation tests need deterministic results.
 
 mod authorizer;
+mod authz_value;
 mod duration;
 mod eval;
 mod functions;
 mod names;
 mod parse;
-mod rights;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -30,10 +30,10 @@ use serde_json::Value;
 
 pub use super::custom::pattern::Patterns;
 pub use authorizer::authorizer;
+pub use authz_value::AuthzValue;
 pub(super) use duration::parse_duration;
 use eval::Scope;
 use parse::Expression;
-pub use rights::AuthzValue;
 pub use text::Text;
 pub use value::Val;
 

@@ -15,8 +15,8 @@ mod definition;
 pub(in crate::resource) mod definition_rules;
 mod expressions;
 mod json_path;
+mod names;
 pub(super) mod pattern;
-mod rivals;
 mod rule;
 pub mod structure;
 #[cfg(test)]
@@ -39,7 +39,7 @@ use conversion::ConversionCache;
 use definition::schemas_bytes;
 pub(super) use definition::version_sort_key;
 pub use definition::{Definition, Version};
-pub use rivals::Names;
+pub use names::Names;
 use structure::Schema;
 
 /// The start of the store keys of all CRDs.

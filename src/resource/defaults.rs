@@ -3,8 +3,8 @@
 
 pub(crate) mod batch;
 pub(crate) mod pod;
+pub(crate) mod pod_resources;
 pub(crate) mod service;
-pub(crate) mod shared;
 pub(crate) mod storage;
 
 use base64::Engine;

@@ -7,7 +7,7 @@
 //! contain the server's address, because clients already know the address.
 
 pub mod extensions;
-pub mod measured;
+pub mod metrics_api;
 pub mod openapi;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,9 @@ pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
     let items = groups
         .iter()
         .filter(|(group, _)| group.is_empty() == is_core);
-    let items = items.map(item).chain((!is_core).then(measured::aggregated));
+    let items = items
+        .map(item)
+        .chain((!is_core).then(metrics_api::aggregated));
     json!({
         "kind": "APIGroupDiscoveryList",
         "apiVersion": "apidiscovery.k8s.io/v2",
@@ -95,7 +97,7 @@ pub fn api_group_list(custom: &[Resource]) -> Value {
         .into_iter()
         .filter(|(name, _)| !name.is_empty())
         .map(|(name, rows)| group_entry(&rows, name))
-        .chain([measured::group()])
+        .chain([metrics_api::group()])
         .collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
@@ -103,11 +105,11 @@ pub fn api_group_list(custom: &[Resource]) -> Value {
 /// `/apis/<group>`.
 pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
     let rows = rows(custom);
-    let is_metrics = name == measured::GROUP;
+    let is_metrics = name == metrics_api::GROUP;
     let is_served = !name.is_empty() && (is_metrics || rows.iter().any(|row| row.group == name));
     is_served.then(|| {
         let group = if is_metrics {
-            measured::group()
+            metrics_api::group()
         } else {
             group_entry(&rows, name)
         };
@@ -129,8 +131,8 @@ fn group_entry(rows: &[Row<'_>], name: &str) -> Value {
 
 /// `/api/v1`, `/apis/<group>/<version>`.
 pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Option<Value> {
-    if (group, version) == (measured::GROUP, measured::VERSION) {
-        return Some(measured::resources());
+    if (group, version) == (metrics_api::GROUP, metrics_api::VERSION) {
+        return Some(metrics_api::resources());
     }
     let rows = rows(custom);
     let resources: Vec<Value> = rows_in(&rows, group, version)
@@ -320,7 +322,7 @@ mod tests {
             let list = aggregated(is_core, &[]);
             let items = list["items"].as_array().unwrap().iter();
             // The metrics API is not in the registry.
-            let items = items.filter(|item| item["metadata"]["name"] != measured::GROUP);
+            let items = items.filter(|item| item["metadata"]["name"] != metrics_api::GROUP);
             for version in items.flat_map(|item| item["versions"].as_array().unwrap()) {
                 for resource in version["resources"].as_array().unwrap() {
                     aggregated_names.push(resource["resource"].as_str().unwrap().to_owned());

@@ -84,7 +84,7 @@ struct ResourceRule {
 /// FlowSchemas or PriorityLevelConfigurations as JSON, by name.
 pub type Objects = BTreeMap<String, Value>;
 
-/// Reads `[FlowSchemas, PriorityLevelConfigurations]` from a view. `plan/read_by_all.rs` limits their number and size.
+/// Reads `[FlowSchemas, PriorityLevelConfigurations]` from a view. `plan/kind_limits.rs` limits their number and size.
 pub fn stored_objects(view: &View) -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|plural| {
         let prefix = format!("{plural}.{GROUP}/");

@@ -23,7 +23,7 @@
 //! | parsed schemas of all definitions that requests and watches use | bytes, defined where they are checked; refused with 429 | `custom.rs` |
 //! | the texts in a table row of a custom resource | bytes, defined where they are checked; longer texts are cut | `custom/columns.rs` |
 //! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out, and `info.description` says so | `discovery/openapi/parts.rs` |
-//! | all objects of a kind that other requests read: roles, quotas, policies, definitions, classes, APIServices | number and bytes, defined where they are checked | `plan/read_by_all.rs` |
+//! | all objects of a kind that other requests read: roles, quotas, policies, definitions, classes, APIServices | number and bytes, defined where they are checked | `plan/kind_limits.rs` |
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
 //!
 //! Other files check whether an object is valid for its kind, and limit what all requests together may use.

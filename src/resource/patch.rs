@@ -3,9 +3,9 @@
 //! There are three formats, with one file each: JSON patch, merge patch and strategic merge patch. Server-side apply,
 //! the fourth format, is in `apply.rs`. The result is validated later, like any written object.
 
-mod from_end;
 mod json;
 mod merge;
+mod negative_indexes;
 mod strategic;
 
 use serde_json::Value;
@@ -38,6 +38,7 @@ pub enum PatchError {
         reason: String,
     },
     /// The patch is valid but does not fit the current object: a `test` failed, or a path does not exist.
+    /// The odd message ("our request") is Kubernetes' own wording.
     #[error("the server rejected our request due to an error in our request: {0}")]
     Rejected(String),
     /// The patch needs more work than one request may use.

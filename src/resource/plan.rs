@@ -14,8 +14,8 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 
 use super::custom;
+use super::external_calls::Question;
 use super::kinds::registry::{AnyKind, Row};
-use super::outside::Question;
 use super::rbac::{Authorizer, MASTERS, User};
 use super::request::{
     Annotations, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status, Verb,
@@ -41,12 +41,12 @@ mod definitions;
 mod delete;
 mod escalation;
 mod eviction;
+pub mod kind_limits;
 mod managed_fields;
 mod patch;
 mod pod_range;
 mod policies;
 mod priority;
-pub mod read_by_all;
 mod registration;
 mod related;
 mod resize;
@@ -129,7 +129,7 @@ fn plan_with_questions(
     first_revision: Revision,
 ) -> (Result<Plan, Status>, Vec<Question>) {
     let questions = RefCell::default();
-    let plan = match &request.options.heard {
+    let plan = match &request.options.webhook_answers {
         // Use the same time and random numbers in each attempt, so that the stored answers still match the questions.
         Some(answers) => {
             let mut entropy = StdRng::seed_from_u64(answers.seed);
@@ -241,7 +241,7 @@ struct Context<'a> {
     first_revision: Revision,
     /// The questions that must be answered before the request can be planned.
     questions: &'a RefCell<Vec<Question>>,
-    /// Whether a webhook must be called, but the request has no `options.heard` to hold the webhook's answer.
+    /// Whether a webhook must be called, but the request has no `options.webhook_answers` to hold the webhook's answer.
     needs_webhook_call: Cell<bool>,
     webhook_copies: webhooks::CopiedBytes,
     /// The remaining evaluation budget for policies and match conditions.
@@ -417,10 +417,10 @@ impl<'a> Context<'a> {
             }
             None => validate::check_lengths(object, causes),
         }
-        if read_by_all::check_expressions(self, object, before, causes) {
+        if kind_limits::check_expressions(self, object, before, causes) {
             (rules.validate)(object, causes);
         }
-        read_by_all::check(self, object, before, causes);
+        kind_limits::check(self, object, before, causes);
     }
 
     /// The maximum size of an object that replaces `stored`, in bytes. If `stored` is already above the limit for

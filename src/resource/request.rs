@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::resource::admission::pod_security::Level as PodSecurity;
-use crate::resource::outside::Answers;
+use crate::resource::external_calls::Answers;
 use crate::store::{Revision, Transaction};
 
 /// Identifies a resource by the parts of its URL, such as `apps/v1/deployments`.
@@ -152,7 +152,7 @@ pub struct Options {
     /// The webhook responses that have been received for this request so far. If this is `None`, a client's write that
     /// needs a webhook is refused, and a write of Kagero's own components skips webhooks and admission policies.
     #[serde(skip)]
-    pub heard: Option<Arc<Answers>>,
+    pub webhook_answers: Option<Arc<Answers>>,
 }
 
 /// The inputs of planning that come from the environment: the time, random numbers and the node's settings. They are

@@ -8,21 +8,21 @@ pub(crate) mod conditions;
 pub(crate) mod expressions;
 pub(crate) mod matching;
 pub(crate) mod notes;
+mod parse_cache;
 pub(crate) mod policy;
-mod remembered;
 mod verdict;
 
 use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::outside::Server;
+use super::external_calls::Server;
 use super::schema::json::non_empty_str;
 use crate::store::View;
 use conditions::Condition;
 use matching::Matching;
-pub(crate) use remembered::OBJECTS_MAX as CACHED_OBJECTS_MAX;
-use remembered::ParseCache;
+pub(crate) use parse_cache::OBJECTS_MAX as CACHED_OBJECTS_MAX;
+use parse_cache::ParseCache;
 pub(crate) use verdict::Verdict;
 
 /// The API group of webhook configurations and admission policies. Webhooks are never called for objects of this group,

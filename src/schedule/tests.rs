@@ -288,9 +288,9 @@ fn a_batch_never_exceeds_the_capacity_of_nodes() {
     );
 }
 
-/// A pod is unschedulable if other pods have requested all CPU of the nodes.
+/// Conformance: `schedule-by-cpu`.
 #[test]
-fn schedule_by_cpu() {
+fn a_pod_is_unschedulable_if_other_pods_have_requested_all_cpu() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "2", "8Gi")]);
     let plan = make_plan(
         &cache,
@@ -302,8 +302,10 @@ fn schedule_by_cpu() {
 }
 
 /// A pod runs on the node that matches its `nodeSelector`. The pod is unschedulable if no node matches.
+///
+/// Conformance: `schedule-selector-match`, `schedule-selector-no-match`.
 #[test]
-fn schedule_selector_match_and_schedule_selector_no_match() {
+fn a_pod_runs_only_on_a_node_that_matches_its_node_selector() {
     let labelled = json!({"metadata": {"labels": {"example.com/e2e": "42"}}});
     let cache = cache(&[
         node("n1", "2", "8Gi"),
@@ -318,9 +320,9 @@ fn schedule_selector_match_and_schedule_selector_no_match() {
     assert!(message.ends_with("2 node(s) didn't match Pod's node affinity/selector."));
 }
 
-/// A host port on all addresses conflicts with the same port on one address.
+/// Conformance: `schedule-hostport-conflict`.
 #[test]
-fn schedule_hostport_conflict() {
+fn a_host_port_on_all_addresses_conflicts_with_the_same_port_on_one_address() {
     let pod_with_port = |name, address| {
         let port =
             json!({"containerPort": 80, "hostPort": 54322, "hostIP": address, "protocol": "TCP"});
@@ -353,9 +355,9 @@ fn a_host_port_is_assigned_once_per_node() {
     );
 }
 
-/// Pods on one node may use the same host port if their addresses or protocols differ.
+/// Conformance: `hostport-no-conflict`.
 #[test]
-fn hostport_no_conflict() {
+fn pods_can_share_a_host_port_if_address_or_protocol_differ() {
     let pod_with_port = |name, address, protocol| {
         let port =
             json!({"containerPort": 80, "hostPort": 80, "hostIP": address, "protocol": protocol});

@@ -12,9 +12,9 @@ mod jwt;
 mod pod_key;
 mod request;
 mod seal;
+pub mod sealed_object;
 mod secret;
 mod subject;
-pub mod vault;
 mod worker;
 
 pub use authority::{Authorities, CertificateUsage, ChainAndKey, LeafSpec, Realm};

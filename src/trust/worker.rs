@@ -53,8 +53,8 @@ pub struct TokenScope {
     /// The labels that the nodes get. If a value is `*`, each node may choose the value or omit the label.
     pub labels: BTreeMap<String, String>,
     /// The token's expiry, in seconds since 1970. After this time, no new node can join with the token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ends: Option<u64>,
+    #[serde(rename = "ends", default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
 }
 
 /// The name and labels that a joining node requests.
@@ -268,7 +268,7 @@ impl From<&WorkerCertificate> for TokenScope {
             token: certificate.token.clone(),
             nodes: vec![certificate.node.clone()],
             labels: certificate.labels.clone(),
-            ends: None,
+            expires_at: None,
         }
     }
 }
@@ -346,7 +346,7 @@ mod tests {
             token: "spot".to_owned(),
             nodes: vec!["spot-*".to_owned()],
             labels: label_map(&[("pool", "spot"), ("zone", "*")]),
-            ends: Some(7),
+            expires_at: Some(7),
         }
     }
 
@@ -372,7 +372,7 @@ mod tests {
         assert!(members.roots().eq([&*parsed.authority]));
         let claims = BASE64.encode(
             serde_json::to_vec(&TokenScope {
-                ends: None,
+                expires_at: None,
                 ..spot_scope()
             })
             .unwrap(),

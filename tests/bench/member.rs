@@ -139,7 +139,7 @@ fn configuration(contacts: &[String]) -> Configuration {
         boot_id: String::new(),
         may_vote: true,
         labels: BTreeMap::default(),
-        takes_commits: true,
+        supports_commit: true,
         supports_idle: true,
         state_quota: 0,
         pod_cidr: None,
@@ -210,7 +210,7 @@ async fn put(peer: &Addr<RaftPeer>, key: String, value: Bytes) -> Result<Answer,
         .send(Propose {
             time_ms: 0,
             term: None,
-            asked_before: None,
+            retry_planned_at: None,
             transactions: vec![(None, transaction)],
         })
         .await

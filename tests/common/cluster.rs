@@ -88,7 +88,7 @@ impl<A: Api> Cluster<'_, A> {
             let plural = match read {
                 ReadTarget::ConfigMap(_) => "configmaps",
                 ReadTarget::Secret(_) => "secrets",
-                ReadTarget::Tokens(_) => {
+                ReadTarget::NodeGenerated(_) => {
                     let data = self.node_level_data(pod).await;
                     assignment.secrets.insert(TOKENS.to_owned(), data);
                     continue;

@@ -78,9 +78,9 @@ fn server_v1(name: &str, host_port: &str) -> Value {
     json!({"apiVersion": "stable.example.com/v1", "kind": "Server", "metadata": {"name": name}, "hostPort": host_port})
 }
 
-/// An object that was created as `v1` can be read and patched as `v2`.
+/// Conformance: `crd-convert-read`.
 #[actix::test]
-async fn crd_convert_read() {
+async fn an_object_created_as_v1_can_be_read_and_patched_as_v2() {
     let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
     assert_created(
@@ -134,8 +134,10 @@ async fn crd_convert_read() {
 }
 
 /// A list returns all objects in the requested version, even if they are stored in different versions.
+///
+/// Conformance: `crd-convert-mixed-list`.
 #[actix::test]
-async fn crd_convert_mixed_list() {
+async fn a_list_converts_all_objects_to_the_requested_version() {
     let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
     assert_created(
@@ -180,9 +182,9 @@ async fn crd_convert_mixed_list() {
     );
 }
 
-/// Lists and watches can select by the `selectableFields` of each version.
+/// Conformance: `crd-selectable-fields`.
 #[actix::test]
-async fn crd_selectable_fields() {
+async fn lists_and_watches_select_by_the_selectable_fields_of_each_version() {
     let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
     let collection_uri = format!("{GROUP}/v1/servers");

@@ -123,7 +123,8 @@ fn condition(name: &str) -> Value {
 /// Generates one test of [`assert_all_writes_work`] for each row: the test's name, the collection's URI, the object,
 /// and its status.
 macro_rules! kinds {
-    ($($test:ident: $uri:expr, $object:tt, $status:tt;)*) => {$(
+    ($($(#[$doc:meta])* $test:ident: $uri:expr, $object:tt, $status:tt;)*) => {$(
+        $(#[$doc])*
         #[actix::test]
         async fn $test() {
             assert_all_writes_work(&$uri, json!($object), json!($status)).await;
@@ -157,7 +158,8 @@ kinds! {
     runtimeclass_api: "/apis/node.k8s.io/v1/runtimeclasses", {"handler": "runc"}, null;
     volumeattributesclass_lifecycle: "/apis/storage.k8s.io/v1/volumeattributesclasses",
         {"driverName": "d.example.com", "parameters": {"iops": "100"}}, null;
-    podtemplate_lifecycle_and_podtemplate_update_and_podtemplate_delete_many: "/api/v1/namespaces/default/podtemplates",
+    /// Conformance: `podtemplate-lifecycle`, `podtemplate-update`, `podtemplate-delete-many`.
+    pod_templates_support_all_writes: "/api/v1/namespaces/default/podtemplates",
         {"template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}, null;
 }
 
@@ -215,8 +217,10 @@ fn event_named(name: &str) -> Value {
 }
 
 /// Like Kubernetes' test, this test patches and updates the `series` of an Event. The `note` cannot be changed.
+///
+/// Conformance: `events-v1-lifecycle`.
 #[actix::test]
-async fn events_v1_lifecycle() {
+async fn the_series_of_an_event_can_change_but_not_its_note() {
     let (_backend, api) = start().await;
     assert_created(&post(&api, EVENTS, &event_named("e")).await);
     let with_selector =
@@ -265,9 +269,9 @@ async fn events_v1_lifecycle() {
     assert!(names(&get(&api, EVENTS).await.json()).is_empty());
 }
 
-/// A collection of Events can be deleted with a label selector.
+/// Conformance: `events-v1-delete-many`.
 #[actix::test]
-async fn events_v1_delete_many() {
+async fn events_can_be_deleted_by_label() {
     let (_backend, api) = start().await;
     for name in ["a", "b", "c"] {
         assert_created(&post(&api, EVENTS, &event_named(name)).await);
@@ -278,9 +282,9 @@ async fn events_v1_delete_many() {
     assert!(names(&get(&api, EVENTS).await.json()).is_empty());
 }
 
-/// Discovery lists resources for every version of every API group.
+/// Conformance: `discovery-group-resources`.
 #[actix::test]
-async fn discovery_group_resources() {
+async fn discovery_lists_resources_for_every_version_of_every_group() {
     let (_backend, api) = start().await;
     let groups = get(&api, "/apis").await.json();
     for group in groups["groups"].as_array().unwrap() {
@@ -310,8 +314,10 @@ fn pod(name: &str, class: &str) -> Value {
 }
 
 /// A pod is refused if its RuntimeClass has never existed, or was deleted.
+///
+/// Conformance: `runtimeclass-missing`, `runtimeclass-deleted`.
 #[actix::test]
-async fn runtimeclass_missing_and_runtimeclass_deleted() {
+async fn a_pod_is_refused_if_its_runtime_class_does_not_exist() {
     let (_backend, api) = start().await;
     let assert_rejected = async |name: &str| {
         let refused = post(&api, super::PODS, &pod(name, "gone"))
@@ -343,8 +349,10 @@ async fn runtimeclass_missing_and_runtimeclass_deleted() {
 
 /// A CertificateSigningRequest supports all writes. Only `/approval` can approve it, and only `/status` can set its
 /// certificate.
+///
+/// Conformance: `csr-api`.
 #[actix::test]
-async fn csr_api() {
+async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
     let uri = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
     let pem = k8s_openapi::ByteString(include_bytes!("../../src/trust/testdata/p256.csr").to_vec());
     let spec = json!({"request": pem, "signerName": "example.com/e2e", "expirationSeconds": 3600,

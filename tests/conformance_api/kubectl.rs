@@ -32,8 +32,10 @@ fn first_image(pod: &Value) -> &Value {
 }
 
 /// `kubectl api-versions`, `cluster-info` and `version` print information about the server.
+///
+/// Conformance: `kubectl-api-versions`, `kubectl-cluster-info`, `kubectl-version`.
 #[actix::test]
-async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
+async fn kubectl_prints_information_about_the_server() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let versions = kubectl.run("api-versions").await.succeeds();
@@ -151,8 +153,10 @@ async fn kubectl_expose() {
 }
 
 /// `kubectl label` adds and removes a label, and `kubectl patch` adds an annotation.
+///
+/// Conformance: `kubectl-label`, `kubectl-patch`.
 #[actix::test]
-async fn kubectl_label_and_kubectl_patch() {
+async fn kubectl_changes_labels_and_annotations() {
     for program in kubectl_programs() {
         let kubectl = kubectl_with_pods(&program).await;
         kubectl
@@ -183,8 +187,10 @@ async fn kubectl_label_and_kubectl_patch() {
 
 /// `kubectl run` creates a pod. A server-side dry run leaves the pod's image unchanged, and `kubectl replace` changes
 /// it.
+///
+/// Conformance: `kubectl-run`, `kubectl-replace`, `kubectl-dry-run`.
 #[actix::test]
-async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
+async fn kubectl_runs_a_pod_and_replaces_its_image() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let run = "run one --restart=Never --image=i:1";
@@ -225,7 +231,8 @@ async fn request_versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin)
     clippy::disallowed_types,
     reason = "tests are outside of the simulation"
 )]
-async fn kubectl_proxy_port_0_and_kubectl_proxy_socket() {
+/// Conformance: `kubectl-proxy-port-0`, `kubectl-proxy-socket`.
+async fn kubectl_proxy_serves_on_a_free_port_or_on_a_unix_socket() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let mut proxy = kubectl.start("proxy --port=0");

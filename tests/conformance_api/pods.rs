@@ -22,9 +22,9 @@ async fn bind(api: &impl Api) {
     assert_created(&post(api, &format!("{POD}/binding"), &binding).await);
 }
 
-/// A pod whose requests equal its limits gets the QoS class `Guaranteed`.
+/// Conformance: `pod-qos-guaranteed`.
 #[actix::test]
-async fn pod_qos_guaranteed() {
+async fn a_pod_whose_requests_equal_its_limits_has_guaranteed_qos() {
     let (_backend, api) = start().await;
     let amounts = json!({"cpu": "100m", "memory": "100Mi"});
     let resources = json!({"resources": {"limits": amounts, "requests": amounts}});
@@ -37,8 +37,10 @@ async fn pod_qos_guaranteed() {
 
 /// A pod's generation starts at 1. It increases with each change of the spec and with the deletion, but not with a
 /// change of the labels. `src/agent/tests/assignments.rs` tests the `observedGeneration` that a node reports.
+///
+/// Conformance: `generation-500-updates`, `generation-on-delete`.
 #[actix::test]
-async fn generation_500_updates_and_generation_on_delete() {
+async fn a_pods_generation_counts_spec_changes_and_the_deletion() {
     let (_backend, api) = start().await;
     let mut pod = pod(json!({}));
     pod["metadata"]["generation"] = json!(100);
@@ -60,8 +62,10 @@ async fn generation_500_updates_and_generation_on_delete() {
 }
 
 /// A pod with invalid sysctl names is refused. The error names only the invalid ones.
+///
+/// Conformance: `sysctl-invalid`.
 #[actix::test]
-async fn sysctl_invalid() {
+async fn a_pod_with_invalid_sysctl_names_is_refused() {
     let (_backend, api) = start().await;
     let mut pod = pod(json!({}));
     let names = ["foo-", "kernel.shmmax", "safe-and-unsafe", "bar.."];
@@ -79,9 +83,9 @@ async fn sysctl_invalid() {
     }
 }
 
-/// A watch sees each step of a pod's creation and graceful deletion.
+/// Conformance: `pod-create-delete-watch`.
 #[actix::test]
-async fn pod_create_delete_watch() {
+async fn a_watch_sees_each_step_of_a_pods_creation_and_graceful_deletion() {
     let (_backend, api) = start().await;
     let selector_uri = format!("{PODS}?labelSelector=a%3D1");
     let mut watch = WatchStream::open(&api, &format!("{selector_uri}&watch=1")).await;
@@ -108,8 +112,10 @@ async fn pod_create_delete_watch() {
 }
 
 /// A pod and its status can be patched and updated, and a watch sees each change.
+///
+/// Conformance: `pod-lifecycle-status`, `pod-status-patch`.
 #[actix::test]
-async fn pod_lifecycle_status_and_pod_status_patch() {
+async fn a_pod_and_its_status_can_be_patched_and_updated() {
     let (_backend, api) = start().await;
     let mut watch = WatchStream::open(&api, &format!("{PODS}?watch=1")).await;
     assert_created(&post(&api, PODS, &pod(json!({}))).await);

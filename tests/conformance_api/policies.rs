@@ -62,9 +62,9 @@ async fn assert_discovered(plural: &str) {
     assert!(resources.contains(&format!("{plural:?}")), "{resources}");
 }
 
-/// Validating policies support all verbs, and have a `/status`.
+/// Conformance: `vap-policy-api`.
 #[actix::test]
-async fn vap_policy_api() {
+async fn validating_policies_support_all_verbs_and_have_a_status() {
     assert_discovered("validatingadmissionpolicies").await;
     assert_discovered("validatingadmissionpolicies/status").await;
     let spec =
@@ -94,18 +94,18 @@ async fn vap_policy_api() {
     );
 }
 
-/// Bindings of validating policies support all verbs.
+/// Conformance: `vap-binding-api`.
 #[actix::test]
-async fn vap_binding_api() {
+async fn bindings_of_validating_policies_support_all_verbs() {
     assert_discovered("validatingadmissionpolicybindings").await;
     let spec = json!({"policyName": "p", "validationActions": ["Deny"]});
     let uri = format!("{ADMISSION_API}/validatingadmissionpolicybindings");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
 
-/// Mutating policies support all verbs.
+/// Conformance: `map-policy-api`.
 #[actix::test]
-async fn map_policy_api() {
+async fn mutating_policies_support_all_verbs() {
     assert_discovered("mutatingadmissionpolicies").await;
     let expression = json!({"expression": "Object{}"});
     let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": expression});
@@ -114,17 +114,19 @@ async fn map_policy_api() {
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
 
-/// Bindings of mutating policies support all verbs.
+/// Conformance: `map-binding-api`.
 #[actix::test]
-async fn map_binding_api() {
+async fn bindings_of_mutating_policies_support_all_verbs() {
     assert_discovered("mutatingadmissionpolicybindings").await;
     let uri = format!("{ADMISSION_API}/mutatingadmissionpolicybindings");
     assert_lifecycle(&uri, json!({"spec": {"policyName": "p"}})).await;
 }
 
 /// A validating policy refuses an invalid Deployment, but only in the namespaces that its binding selects.
+///
+/// Conformance: `vap-checks-deployment`.
 #[actix::test]
-async fn vap_checks_deployment() {
+async fn a_validating_policy_refuses_an_invalid_deployment() {
     let (_backend, api) = start().await;
     let rule = json!({"expression": "object.spec.replicas > 1", "messageExpression": "'wants ' + string(object.spec.replicas)"});
     create_bound_policy(
@@ -160,8 +162,10 @@ async fn vap_checks_deployment() {
 }
 
 /// Validations can use a policy's variables, and one variable can use another.
+///
+/// Conformance: `vap-variables`.
 #[actix::test]
-async fn vap_variables() {
+async fn validations_can_use_the_variables_of_their_policy() {
     let (_backend, api) = start().await;
     let spec = json!({
         "variables": [
@@ -184,8 +188,10 @@ async fn vap_variables() {
 }
 
 /// A policy's mutations are applied in order: the JSON patch sees the result of the apply configuration.
+///
+/// Conformance: `map-mutates-deployment`.
 #[actix::test]
-async fn map_mutates_deployment() {
+async fn the_mutations_of_a_policy_are_applied_in_order() {
     let (_backend, api) = start().await;
     let apply_expression = "Object{spec: Object.spec{replicas: object.spec.replicas + 1}}";
     let patch_expression =
@@ -210,9 +216,9 @@ async fn map_mutates_deployment() {
     );
 }
 
-/// A mutating policy can add annotations.
+/// Conformance: `map-adds-annotations`.
 #[actix::test]
-async fn map_adds_annotations() {
+async fn a_mutating_policy_can_add_annotations() {
     let (_backend, api) = start().await;
     let apply_expression = "Object{metadata: Object.metadata{annotations: {'my-annotation': 'yes', 'of': object.metadata.name}}}";
     let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": apply_expression}});

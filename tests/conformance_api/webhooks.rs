@@ -21,9 +21,9 @@ async fn delete(api: &impl Api, uri: &str) -> Answer {
     send(api, TestRequest::delete().uri(uri)).await
 }
 
-/// Discovery lists both kinds of webhook configurations.
+/// Conformance: `webhook-discovery`.
 #[actix::test]
-async fn webhook_discovery() {
+async fn discovery_lists_both_kinds_of_webhook_configurations() {
     let (_backend, api) = start().await;
     let groups = get(&api, "/apis").await.json();
     let groups = groups["groups"].as_array().unwrap();
@@ -43,8 +43,10 @@ async fn webhook_discovery() {
 }
 
 /// A webhook can deny pods and ConfigMaps, except in an exempt namespace. A webhook that hangs makes the request fail.
+///
+/// Conformance: `webhook-deny-pod-configmap`.
 #[actix::test]
-async fn webhook_deny_pod_configmap() {
+async fn a_webhook_can_deny_pods_and_config_maps() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut pod_hook = hook(hooks.client_config("/"), json!(["CREATE"]), "", "pods");
     pod_hook["name"] = json!("pods.example.com");
@@ -107,9 +109,9 @@ async fn webhook_deny_pod_configmap() {
     );
 }
 
-/// A webhook can deny `attach` without affecting `exec`.
+/// Conformance: `webhook-deny-attach`.
 #[actix::test]
-async fn webhook_deny_attach() {
+async fn a_webhook_can_deny_attach_without_affecting_exec() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
     assert_created(
@@ -154,9 +156,9 @@ async fn webhook_deny_attach() {
     assert_eq!(connect("exec?command=ls").await.code, 101);
 }
 
-/// A webhook can deny a CustomResourceDefinition.
+/// Conformance: `webhook-deny-crd`.
 #[actix::test]
-async fn webhook_deny_crd() {
+async fn a_webhook_can_deny_a_custom_resource_definition() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let group = "apiextensions.k8s.io";
     let crd_hook = hook(
@@ -174,8 +176,10 @@ async fn webhook_deny_crd() {
 }
 
 /// A webhook can deny the creation, the update and the deletion of a custom resource.
+///
+/// Conformance: `webhook-deny-custom-resource`.
 #[actix::test]
-async fn webhook_deny_custom_resource() {
+async fn a_webhook_can_deny_each_write_of_a_custom_resource() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
     let operations = json!(["CREATE", "UPDATE", "DELETE"]);
@@ -209,8 +213,10 @@ async fn webhook_deny_custom_resource() {
 }
 
 /// Requests fail if their webhook cannot be called. Here the webhook's certificate is not trusted.
+///
+/// Conformance: `webhook-fail-closed`.
 #[actix::test]
-async fn webhook_fail_closed() {
+async fn a_request_fails_if_its_webhook_cannot_be_called() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut config = hooks.client_config("/");
     config.as_object_mut().unwrap().remove("caBundle");
@@ -227,8 +233,10 @@ async fn webhook_fail_closed() {
 }
 
 /// A mutating webhook with `reinvocationPolicy: IfNeeded` is called again after another webhook changes the object.
+///
+/// Conformance: `webhook-mutation-order`.
 #[actix::test]
-async fn webhook_mutation_order() {
+async fn a_mutating_webhook_can_be_called_again_after_another_mutation() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     // Configurations are ordered by name, so the stage 2 webhook (in `a`) is called first. The stage 1 webhook (in `b`)
     // then changes the object, so the stage 2 webhook is called again.
@@ -249,9 +257,9 @@ async fn webhook_mutation_order() {
     assert_eq!(hooks.paths(), ["/stage-2", "/stage-1", "/stage-2"]);
 }
 
-/// A container that a webhook adds gets the default values too.
+/// Conformance: `webhook-mutate-then-default`.
 #[actix::test]
-async fn webhook_mutate_then_default() {
+async fn a_container_that_a_webhook_adds_gets_default_values() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let pod_hook = hook(
         hooks.client_config("/add-init"),
@@ -274,8 +282,10 @@ async fn webhook_mutate_then_default() {
 }
 
 /// A webhook can add fields to a custom resource. Added fields that are not in the schema are pruned.
+///
+/// Conformance: `webhook-mutate-custom-resource`, `webhook-mutate-pruned`.
 #[actix::test]
-async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
+async fn a_webhook_can_add_only_fields_that_the_schema_allows() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
     let cron_tab_hook = hook(
@@ -292,8 +302,10 @@ async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
 }
 
 /// A webhook still mutates a custom resource after the resource's storage version has changed.
+///
+/// Conformance: `webhook-mutate-storage-switch`.
 #[actix::test]
-async fn webhook_mutate_storage_switch() {
+async fn a_webhook_still_mutates_after_the_storage_version_has_changed() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut crd = definition(&schema());
     let mut v2 = crd["spec"]["versions"][0].clone();
@@ -328,9 +340,9 @@ async fn webhook_mutate_storage_switch() {
     assert_eq!(request["requestKind"]["version"], "v2");
 }
 
-/// A webhook is not called for an object that fails its `matchConditions`.
+/// Conformance: `webhook-skip-by-condition`.
 #[actix::test]
-async fn webhook_skip_by_condition() {
+async fn a_webhook_is_not_called_for_an_object_that_fails_its_match_conditions() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut config_map_hook = config_map_hook(hooks.client_config("/stage-1"));
     config_map_hook["matchConditions"] =
@@ -346,9 +358,9 @@ async fn webhook_skip_by_condition() {
     }
 }
 
-/// A configuration is refused if one of its `matchConditions` is invalid CEL.
+/// Conformance: `webhook-mutating-bad-cel`, `webhook-validating-bad-cel`.
 #[actix::test]
-async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
+async fn a_match_condition_with_invalid_cel_is_refused() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for uri in [MUTATING, VALIDATING] {
         let mut config_map_hook = config_map_hook(hooks.client_config("/"));
@@ -366,9 +378,9 @@ async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
     }
 }
 
-/// The `matchConditions` of a webhook are stored, and can be updated.
+/// Conformance: `webhook-mutating-conditions-stored`, `webhook-validating-conditions-stored`.
 #[actix::test]
-async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_stored() {
+async fn match_conditions_are_stored_and_can_be_updated() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for uri in [MUTATING, VALIDATING] {
         let conditions =
@@ -394,8 +406,10 @@ async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_st
 }
 
 /// Configurations can be listed and deleted by label. After the deletion, their webhooks have no effect.
+///
+/// Conformance: `webhook-mutating-list-delete`, `webhook-validating-list-delete`.
 #[actix::test]
-async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
+async fn webhook_configurations_can_be_listed_and_deleted_by_label() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let with_selector = |uri: &str| format!("{uri}?labelSelector=test%3Dyes");
     for (uri, path, object) in [
@@ -427,9 +441,9 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
     }
 }
 
-/// An update or a patch of a webhook's rules takes effect at once.
+/// Conformance: `webhook-mutating-rule-change`, `webhook-validating-rule-change`.
 #[actix::test]
-async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
+async fn a_change_of_a_webhooks_rules_takes_effect_at_once() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for (uri, path, object) in [
         (MUTATING, "/stage-1", allowed_map("m")),
@@ -473,8 +487,10 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
 }
 
 /// A webhook that exceeds its timeout makes the request fail, unless its `failurePolicy` is `Ignore`.
+///
+/// Conformance: `webhook-timeout-policy`.
 #[actix::test]
-async fn webhook_timeout_policy() {
+async fn the_failure_policy_decides_what_happens_after_a_timeout() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let mut slow_hooks = Vec::new();
     for (name, seconds, policy) in [
@@ -501,8 +517,10 @@ async fn webhook_timeout_policy() {
 }
 
 /// Webhooks are not called for webhook configurations, so a webhook can neither change them nor prevent their deletion.
+///
+/// Conformance: `webhook-cannot-touch-itself`.
 #[actix::test]
-async fn webhook_cannot_touch_itself() {
+async fn webhooks_are_not_called_for_webhook_configurations() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let catch_all_hook = || {
         hook(

@@ -281,8 +281,10 @@ async fn mutual_tls_greeting(server: &VolumeFiles, client: &VolumeFiles) -> Stri
 }
 
 /// Two pods can use their certificates for mutual TLS, with different key types.
+///
+/// Conformance: `podcertificate-mtls`.
 #[actix::test]
-async fn podcertificate_mtls() {
+async fn two_pods_use_their_certificates_for_mutual_tls() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
         let server = run_pod_and_read_files(&cluster, &signer, "server", json!({})).await;
@@ -293,9 +295,9 @@ async fn podcertificate_mtls() {
     });
 }
 
-/// The signer receives the `userAnnotations` of the volume.
+/// Conformance: `podcertificate-annotations`.
 #[actix::test]
-async fn podcertificate_annotations() {
+async fn the_signer_receives_the_user_annotations_of_the_volume() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
         let files = run_pod_and_read_files(&cluster, &signer, "p", json!({"userAnnotations": {PATH_ANNOTATION: "shop/cart"}})).await;
@@ -304,8 +306,10 @@ async fn podcertificate_annotations() {
 }
 
 /// The default of `maxExpirationSeconds` is 24 hours.
+///
+/// Conformance: `podcertificate-default-life`.
 #[actix::test]
-async fn podcertificate_default_life() {
+async fn the_default_lifetime_is_24_hours() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
         run_pod_and_read_files(&cluster, &signer, "p", json!({})).await.assert_lifetime(signer.not_before, 86_400);
@@ -313,8 +317,10 @@ async fn podcertificate_default_life() {
 }
 
 /// The signer receives the `maxExpirationSeconds` of the volume.
+///
+/// Conformance: `podcertificate-set-life`.
 #[actix::test]
-async fn podcertificate_set_life() {
+async fn the_signer_receives_the_requested_lifetime() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
         let files = run_pod_and_read_files(&cluster, &signer, "p", json!({"maxExpirationSeconds": 3_600})).await;
@@ -345,14 +351,14 @@ async fn assert_limit(limit: u64, beyond_limit: u64, comparison: &str) {
     assert_created(&post(&api, PODS, &pod(limit)).await);
 }
 
-/// `maxExpirationSeconds` may be at most 91 days.
+/// Conformance: `podcertificate-life-too-long`.
 #[actix::test]
-async fn podcertificate_life_too_long() {
+async fn a_lifetime_above_91_days_is_refused() {
     assert_limit(7_862_400, 7_862_401, "<=").await;
 }
 
-/// `maxExpirationSeconds` must be at least one hour.
+/// Conformance: `podcertificate-life-too-short`.
 #[actix::test]
-async fn podcertificate_life_too_short() {
+async fn a_lifetime_below_one_hour_is_refused() {
     assert_limit(3_600, 3_599, ">=").await;
 }

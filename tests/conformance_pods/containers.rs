@@ -20,7 +20,8 @@ fn script(script: &str, overrides: &Value) -> Value {
 /// Generates one test for each row. A row has the container, the rest of the pod's spec, and the expected output. The
 /// ConfigMap `m` and the Secret `s` exist.
 macro_rules! output_tests {
-    ($($test:ident: $container:expr, $spec:tt => $printed:expr;)*) => {$(
+    ($($(#[$doc:meta])* $test:ident: $container:expr, $spec:tt => $printed:expr;)*) => {$(
+        $(#[$doc])*
         #[actix::test]
         async fn $test() {
             with_cluster!(cluster => {
@@ -35,7 +36,8 @@ output_tests! {
     container_image_defaults: json!({}), {} => "the image's command\n";
     container_args: json!({"args": ["echo", "other", "arguments"]}), {} => "other arguments\n";
     container_command: json!({"command": [BUSYBOX, "echo"]}), {} => "\n";
-    container_command_args_and_container_output_in_log: json!({"command": [BUSYBOX, "echo"], "args": ["both"]}), {} => "both\n";
+    /// Conformance: `container-command-args`, `container-output-in-log`.
+    command_and_args_replace_those_of_the_image: json!({"command": [BUSYBOX, "echo"], "args": ["both"]}), {} => "both\n";
     env_from_env: script("echo \"$C\"", &json!({"env": [
         {"name": "A", "value": "a-value"}, {"name": "B", "value": "b-value"}, {"name": "C", "value": "$(A);;$(B)"},
     ]})), {} => "a-value;;b-value\n";
@@ -66,7 +68,8 @@ output_tests! {
     no_privilege_escalation: script("id -u; grep NoNewPrivs /proc/self/status", &json!({"securityContext": {"runAsUser": 1000, "allowPrivilegeEscalation": false}})), {} => "1000\nNoNewPrivs:\t1\n";
     sysctl_set: script("cat /proc/sys/kernel/shm_rmid_forced", &json!({})), {"securityContext": {"sysctls": [{"name": "kernel.shm_rmid_forced", "value": "1"}]}} => "1\n";
     host_aliases: script("grep example /etc/hosts", &json!({})), {"hostAliases": [{"ip": "123.45.67.89", "hostnames": ["a.example", "b.example"]}]} => "123.45.67.89\ta.example\tb.example\n";
-    subpathexpr: script("ls /whole", &sub_path_mounts("foo", "$(POD_NAME)")), {"volumes": [{"name": "v", "emptyDir": {}}]} => "foo\n";
+    /// Conformance: `subpathexpr`.
+    a_sub_path_expression_selects_the_directory_to_mount: script("ls /whole", &sub_path_mounts("foo", "$(POD_NAME)")), {"volumes": [{"name": "v", "emptyDir": {}}]} => "foo\n";
 }
 
 /// A script that prints all variables. It reads `/proc`, because the shell drops variables with a dot in their name.
@@ -124,9 +127,9 @@ fn sub_path_mounts(pod_name: &str, sub_path_expr: &str) -> Value {
     })
 }
 
-/// Variables can contain the pod's name, namespace, IP address and uid.
+/// Conformance: `downward-env-name-ip`, `downward-env-uid`.
 #[actix::test]
-async fn downward_env_name_ip_and_downward_env_uid() {
+async fn variables_can_contain_the_pods_name_namespace_ip_and_uid() {
     with_cluster!(cluster => {
         let fields = ["metadata.name", "metadata.namespace", "status.podIP", "metadata.uid"];
         let variables = fields.iter().zip(["A", "B", "C", "D"]);
@@ -137,9 +140,9 @@ async fn downward_env_name_ip_and_downward_env_uid() {
     });
 }
 
-/// A `subPathExpr` that leads out of its volume is refused.
+/// Conformance: `subpathexpr-absolute`, `subpathexpr-backticks`.
 #[actix::test]
-async fn subpathexpr_absolute_and_subpathexpr_backticks() {
+async fn a_sub_path_expression_that_leads_out_of_its_volume_is_refused() {
     with_cluster!(cluster => {
         for (number, value) in ["/tmp", "..", "`..`/.."].into_iter().enumerate() {
             let spec = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
@@ -157,8 +160,10 @@ async fn subpathexpr_absolute_and_subpathexpr_backticks() {
 
 /// The container's `subPathExpr` refers to an annotation. The container cannot start until the annotation exists. A
 /// later change of the annotation does not change the mounted path.
+///
+/// Conformance: `subpathexpr-repaired`, `subpathexpr-write`.
 #[actix::test]
-async fn subpathexpr_repaired_and_subpathexpr_write() {
+async fn a_container_waits_until_its_sub_path_expression_is_valid() {
     with_cluster!(cluster => {
         let container = script(
             "touch /whole/mine/foo/from-whole /part/from-part; ls /part /whole/mine/foo; sleep 1000",
@@ -189,9 +194,9 @@ async fn subpathexpr_repaired_and_subpathexpr_write() {
     });
 }
 
-/// The node provides a container's `/etc/hosts`, unless the container mounts its own file there.
+/// Conformance: `managed-etc-hosts`.
 #[actix::test]
-async fn managed_etc_hosts() {
+async fn the_node_provides_etc_hosts_unless_the_container_mounts_its_own() {
     with_cluster!(cluster => {
         let hosts_mount = json!({"volumeMounts": [{"name": "v", "mountPath": "/etc/hosts", "subPath": "data-1"}]});
         let volume = json!({"volumes": [{"name": "v", "configMap": {"name": "m"}}]});

@@ -55,9 +55,9 @@ fn source_by_signer(path: &str, selector: Value) -> Value {
     json!({"path": path, "signerName": SIGNER, "labelSelector": selector, "optional": true})
 }
 
-/// A volume can select one bundle by name, or several bundles by signer and labels.
+/// Conformance: `trustbundle-mount-one`, `trustbundle-mount-several`.
 #[actix::test]
-async fn trustbundle_mount_one_and_trustbundle_mount_several() {
+async fn a_volume_selects_bundles_by_name_or_by_signer_and_labels() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
         let live_selector = json!({"matchLabels": {"is": "live"}});
@@ -73,9 +73,11 @@ async fn trustbundle_mount_one_and_trustbundle_mount_several() {
 
 /// An empty selector matches all bundles of the signer, and a null selector matches none. An optional source without a
 /// match gives an empty file.
+///
+/// Conformance: `trustbundle-signer-all`, `trustbundle-signer-labels`, `trustbundle-no-match-optional`.
+/// Conformance: `trustbundle-nil-selector-optional`.
 #[actix::test]
-async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no_match_optional_and_trustbundle_nil_selector_optional()
- {
+async fn a_label_selector_chooses_among_the_bundles_of_a_signer() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
         let sources = [
@@ -89,9 +91,9 @@ async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no
     });
 }
 
-/// A volume cannot be written while a required source matches no bundle.
+/// Conformance: `trustbundle-missing-blocks`, `trustbundle-no-match-blocks`.
 #[actix::test]
-async fn trustbundle_missing_blocks_and_trustbundle_no_match_blocks() {
+async fn a_volume_is_not_written_while_a_required_source_matches_no_bundle() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
         let mut no_match = source_by_signer("p", json!({"matchLabels": {"is": "new"}}));
@@ -129,8 +131,10 @@ async fn assert_one_volume_per_bundle<A: Api>(cluster: &Cluster<'_, A>) {
 }
 
 /// A pod can mount 150 bundles: as separate files, merged into one file, and as separate volumes.
+///
+/// Conformance: `trustbundle-mount-many`.
 #[actix::test]
-async fn trustbundle_mount_many() {
+async fn a_pod_can_mount_150_bundles() {
     with_cluster!(cluster => {
         for number in 0..BUNDLE_COUNT {
             create_bundle(&cluster.api, &format!("b{number}"), "", "many", number).await;

@@ -128,7 +128,8 @@ downward_api_tests! {
 
 /// Generates one test for each row: the volume's medium, the user's id, and the mode of a file that the pod creates.
 macro_rules! empty_dir_tests {
-    ($($test:ident: $medium:literal $user:literal $mode:literal;)*) => {$(
+    ($($(#[$doc:meta])* $test:ident: $medium:literal $user:literal $mode:literal;)*) => {$(
+        $(#[$doc])*
         #[actix::test]
         async fn $test() {
             with_cluster!(cluster => {
@@ -153,18 +154,20 @@ empty_dir_tests! {
     emptydir_root_0777_disk: "" 0 "777";
     emptydir_nonroot_0644_disk: "" 1001 "644";
     emptydir_nonroot_0666_disk: "" 1001 "666";
-    emptydir_nonroot_0777_disk_and_emptydir_mode_disk: "" 1001 "777";
+    /// Conformance: `emptydir-nonroot-0777-disk`, `emptydir-mode-disk`.
+    a_non_root_user_writes_a_0777_file_on_disk: "" 1001 "777";
     emptydir_root_0644_memory: "Memory" 0 "644";
     emptydir_root_0666_memory: "Memory" 0 "666";
     emptydir_root_0777_memory: "Memory" 0 "777";
     emptydir_nonroot_0644_memory: "Memory" 1001 "644";
     emptydir_nonroot_0666_memory: "Memory" 1001 "666";
-    emptydir_nonroot_0777_memory_and_emptydir_mode_memory: "Memory" 1001 "777";
+    /// Conformance: `emptydir-nonroot-0777-memory`, `emptydir-mode-memory`.
+    a_non_root_user_writes_a_0777_file_in_memory: "Memory" 1001 "777";
 }
 
-/// Two containers of a pod share an `emptyDir` volume.
+/// Conformance: `emptydir-shared`.
 #[actix::test]
-async fn emptydir_shared() {
+async fn two_containers_share_an_empty_dir_volume() {
     with_cluster!(cluster => {
         let script = "until cat /v/f 2>/dev/null; do sleep 0.1; done";
         let pod = cluster.create_pod("p", json!({"emptyDir": {}}), script, json!({})).await;
@@ -312,8 +315,10 @@ async fn projected_all_sources() {
 }
 
 /// A pod gets the Secret of its own namespace, although another namespace has a Secret with the same name.
+///
+/// Conformance: `secret-volume-own-namespace`.
 #[actix::test]
-async fn secret_volume_own_namespace() {
+async fn a_pod_gets_the_secret_of_its_own_namespace() {
     with_cluster!(cluster => {
         let namespace = json!({"metadata": {"name": "other"}});
         assert_created(&post(&cluster.api, "/api/v1/namespaces", &namespace).await);
@@ -326,8 +331,10 @@ async fn secret_volume_own_namespace() {
 }
 
 /// Five pods start at the same time, each with a Secret volume and 50 ConfigMap volumes.
+///
+/// Conformance: `secret-and-configmap-volumes`, `many-configmap-volumes`.
 #[actix::test]
-async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
+async fn pods_with_many_volumes_start_at_the_same_time() {
     with_cluster!(cluster => {
         cluster.create_map_and_secret().await;
         let secret = json!({"secret": {"secretName": "s"}});

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::Family::{V4, V6};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
-use crate::pods::serviceaccount_files_mounted;
+use crate::pods::a_pod_has_its_service_account_files;
 use crate::{
-    NODES, addresses, all_pod_names, await_all_pods_answer, await_event, cluster, cluster_on,
-    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, dns_records, ingress, ips, node_port,
+    NODES, a_pod_with_hostname_and_subdomain_has_a_dns_name, addresses, all_pod_names,
+    await_all_pods_answer, await_event, cluster, cluster_on, dns_records, ingress, ips, node_port,
     pods_reach_each_other, service, traffic, with_port_80,
 };
 
@@ -83,7 +83,7 @@ fn pods_reach_the_api(lab: &Lab) {
     until("the API answers", STEP_TIMEOUT, || {
         lab.run_in("pod-1", script)
     });
-    serviceaccount_files_mounted(lab);
+    a_pod_has_its_service_account_files(lab);
 }
 
 /// The ClusterIPs of the Service `web`.
@@ -129,7 +129,7 @@ fn services_answer_and_resolve_in_dns(lab: &Lab) {
     let script = "nslookup web.default.svc.cluster.local kube-dns.kube-system.svc.cluster.local";
     let printed = lab.run_in("pod-1", script).unwrap();
     assert!(printed.contains(&service_ips[0]), "{printed}");
-    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab);
+    a_pod_with_hostname_and_subdomain_has_a_dns_name(lab);
 }
 
 fn clients_outside_reach_services_and_ingresses(lab: &Lab) {

@@ -6,7 +6,7 @@ use crate::dev::{STEP_TIMEOUT, until};
 use crate::in_one_cluster;
 use crate::network_lab::{IMAGE, Lab, Setup};
 use crate::workloads::{
-    kubectl_guestbook, rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale, replicaset_serves,
+    a_replication_controller_serves_before_and_after_scaling, kubectl_guestbook, replicaset_serves,
 };
 
 /// The standard directory of a pod's ServiceAccount files.
@@ -35,7 +35,9 @@ fn write_subresource(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
 }
 
 /// A pod has its namespace, the CA certificate and a token in the standard directory. The API accepts the token.
-pub fn serviceaccount_files_mounted(lab: &Lab) {
+///
+/// Conformance: `serviceaccount-files-mounted`.
+pub fn a_pod_has_its_service_account_files(lab: &Lab) {
     let script = format!(
         r#"cat {ACCOUNT_DIR}/namespace; echo
 get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}}' \
@@ -50,7 +52,9 @@ get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authenticat
 
 /// A pod verifies its own token with the key that OIDC discovery publishes. The script converts the key and the
 /// signature to DER, which openssl needs.
-fn serviceaccount_oidc(lab: &Lab) {
+///
+/// Conformance: `serviceaccount-oidc`.
+fn a_pod_verifies_its_token_through_oidc_discovery(lab: &Lab) {
     let script = format!(
         r#"cd /dev/shm
 field() {{ sed "s/.*\"$1\":\"\([^\"]*\)\".*/\1/"; }}
@@ -92,7 +96,9 @@ fn serviceaccount_projected_token(lab: &Lab) {
 }
 
 /// Two ephemeral containers can be added to a running pod, one after the other.
-fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
+///
+/// Conformance: `ephemeral-container-start`, `ephemeral-container-second`.
+fn ephemeral_containers_can_be_added_to_a_running_pod(lab: &Lab) {
     for name in ["first", "second"] {
         let command = ["/bin/sh", "-c", "echo hello from $0; exec sleep 1000", name];
         let container =
@@ -163,7 +169,9 @@ fn start_pod(lab: &Lab, name: &str, resources: &[Value]) {
 }
 
 /// One patch changes the limits of six containers. The first container has no limits before the resize.
-fn resize_six_containers(lab: &Lab) {
+///
+/// Conformance: `resize-six-containers`.
+fn one_patch_resizes_six_containers(lab: &Lab) {
     // Each pair is the CPU limit in millicores and the memory limit in MiB.
     let old_limits = [(20, 40), (10, 50), (20, 50), (30, 60), (30, 60)];
     let new_limits = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
@@ -183,7 +191,9 @@ fn resize_six_containers(lab: &Lab) {
 
 /// Resizes a pod with a PUT, from a CPU request of 2m to 1m. Both requests give the kernel's smallest CPU weight, but
 /// the status must still show the new request.
-fn resize_by_update_and_resize_equivalent(lab: &Lab) {
+///
+/// Conformance: `resize-by-update`, `resize-equivalent`.
+fn the_status_shows_a_resize_that_does_not_change_the_cgroup(lab: &Lab) {
     let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": "50m"}});
     start_pod(lab, "one", &[resources("2m")]);
     let mut pod = lab.get(1, "pod one").unwrap();
@@ -232,7 +242,9 @@ fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, millicores: u64,
 }
 
 /// Resources can be set for a whole pod, and can be resized together with those of its containers.
-fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
+///
+/// Conformance: `pod-level-resources`, `resize-pod-level`.
+fn pod_level_resources_can_be_set_and_resized(lab: &Lab) {
     let run_pod = |name: &str, pod_level: &Value, per_container: &Value| {
         let container = |name: &str| {
             json!({
@@ -283,14 +295,14 @@ fn cluster_with_admin_pods() -> Lab {
 }
 
 in_one_cluster! {
-    serviceaccount_files_mounted
-    serviceaccount_oidc
+    a_pod_has_its_service_account_files
+    a_pod_verifies_its_token_through_oidc_discovery
     serviceaccount_projected_token
-    ephemeral_container_start_and_ephemeral_container_second
-    resize_six_containers
-    resize_by_update_and_resize_equivalent
-    pod_level_resources_and_resize_pod_level
+    ephemeral_containers_can_be_added_to_a_running_pod
+    one_patch_resizes_six_containers
+    the_status_shows_a_resize_that_does_not_change_the_cgroup
+    pod_level_resources_can_be_set_and_resized
     replicaset_serves
-    rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale
+    a_replication_controller_serves_before_and_after_scaling
     kubectl_guestbook: pods_use_the_api_and_can_be_changed_while_running cluster_with_admin_pods();
 }

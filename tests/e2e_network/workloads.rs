@@ -69,7 +69,9 @@ pub fn replicaset_serves(lab: &Lab) {
 }
 
 /// Each replica of a ReplicationController answers requests, also after `kubectl scale`.
-pub fn rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale(lab: &Lab) {
+///
+/// Conformance: `rc-serves`, `kubectl-rc-create`, `kubectl-rc-scale`.
+pub fn a_replication_controller_serves_before_and_after_scaling(lab: &Lab) {
     let spec =
         json!({"replicas": 2, "selector": {"app": "rc"}, "template": template("rc", &json!({}))});
     lab.apply(

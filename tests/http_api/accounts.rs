@@ -98,7 +98,7 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
         token: "spot".to_owned(),
         nodes: vec!["*".to_owned()],
         labels: BTreeMap::new(),
-        ends: None,
+        expires_at: None,
     };
     let join_request = JoinRequest {
         node: "admin".to_owned(),
@@ -141,8 +141,10 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
 }
 
 /// A TokenReview authenticates a valid token, but not a damaged token or a token for another audience.
+///
+/// Conformance: `serviceaccount-tokenreview`.
 #[actix_web::test]
-async fn serviceaccount_tokenreview() {
+async fn a_token_review_authenticates_only_a_valid_token() {
     let (_backend, admin_api, secured_api, token) = apis_with_ci_token().await;
     assert!(!token.is_empty());
     // Allow the account itself to create TokenReviews, so that the test needs no other client.

@@ -50,9 +50,9 @@ async fn crd_create_delete() {
     get(&api, CRON_TABS).await.fails(404, "NotFound");
 }
 
-/// Plain and aggregated discovery list the built-in kinds, and list a custom kind after it was defined.
+/// Conformance: `crd-discovery`, `aggregated-discovery-raw`, `aggregated-discovery-raw-crd`.
 #[actix_web::test]
-async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw_crd() {
+async fn discovery_lists_built_in_and_custom_kinds() {
     let (_backend, api) = start().await;
     for kind in kagero::resource::kinds::registry::kinds() {
         let root = if kind.group.is_empty() {
@@ -141,10 +141,10 @@ async fn apply(api: &impl Api, uri: &str, manager: &str, body: &str) -> Answer {
     send(api, request.insert_header(content_type)).await
 }
 
-/// Strict field validation refuses a custom object with unknown or duplicate fields, and accepts a valid object.
+/// Conformance: `strict-cr-valid`, `strict-cr-unknown-field`, `strict-cr-duplicate-field`.
+/// Conformance: `strict-cr-unknown-metadata`.
 #[actix_web::test]
-async fn strict_cr_valid_and_strict_cr_unknown_field_and_strict_cr_duplicate_field_and_strict_cr_unknown_metadata()
- {
+async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields() {
     let (_backend, api) = start().await;
     create_crd(&api, &definition(&schema())).await;
     let strict_uri = format!("{CRON_TABS}/a?fieldValidation=Strict");
@@ -178,9 +178,9 @@ async fn strict_cr_valid_and_strict_cr_unknown_field_and_strict_cr_duplicate_fie
     assert_eq!(created.code, 201);
 }
 
-/// Strict field validation accepts any field if the schema preserves unknown fields.
+/// Conformance: `strict-cr-no-schema`.
 #[actix_web::test]
-async fn strict_cr_no_schema() {
+async fn strict_validation_accepts_any_field_if_the_schema_preserves_unknown_fields() {
     let (_backend, api) = start().await;
     let open_schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     create_crd(&api, &definition(&open_schema)).await;
@@ -311,9 +311,9 @@ async fn cel_validation_rules_are_enforced() {
     assert_eq!(refused["message"], message);
 }
 
-/// The OpenAPI documents have a schema for each custom kind, in each group and version.
+/// Conformance: `crd-openapi-many-groups`, `crd-openapi-many-kinds`, `crd-openapi-many-versions`.
 #[actix_web::test]
-async fn crd_openapi_many_groups_and_crd_openapi_many_kinds_and_crd_openapi_many_versions() {
+async fn openapi_has_a_schema_for_each_custom_kind_in_each_group_and_version() {
     let (_backend, api) = start().await;
     for (group, kind, version) in [
         ("a.example.com", "Frog", "v1"),
@@ -344,7 +344,7 @@ async fn crd_openapi_many_groups_and_crd_openapi_many_kinds_and_crd_openapi_many
     }
 }
 
-/// The `status` subresource of a definition can be patched, and so can `status` and `scale_uri` of a custom object.
+/// The `status` subresource of a definition can be patched, and so can `status` and `scale` of a custom object.
 #[actix_web::test]
 async fn crd_status() {
     let (_backend, api) = start().await;
@@ -396,9 +396,9 @@ async fn crd_status() {
         .fails(415, "UnsupportedMediaType");
 }
 
-/// A watch for one name gets only the events of the custom object with that name.
+/// Conformance: `crd-instance-watch`.
 #[actix_web::test]
-async fn crd_instance_watch() {
+async fn a_watch_for_one_name_gets_only_the_events_of_that_object() {
     let (_backend, api) = start().await;
     create_crd(&api, &definition(&schema())).await;
     let watch = |name: &str| format!("{CRON_TABS}?watch=true&fieldSelector=metadata.name={name}");
@@ -475,9 +475,9 @@ async fn crd_defaulting() {
     );
 }
 
-/// The OpenAPI documents are updated when a version is renamed or is no longer served.
+/// Conformance: `crd-openapi-rename-version`, `crd-openapi-unserve-version`.
 #[actix_web::test]
-async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
+async fn openapi_is_updated_when_a_version_is_renamed_or_no_longer_served() {
     let (_backend, api) = start().await;
     let mut crd = definition(&schema());
     let mut second = crd["spec"]["versions"][0].clone();

@@ -305,8 +305,10 @@ async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<Frog
 }
 
 /// The APIService becomes available, and the API forwards only authorized requests to the extension server.
+///
+/// Conformance: `apiservice-extension-server`.
 #[actix::test]
-async fn apiservice_extension_server() {
+async fn the_api_forwards_authorized_requests_to_an_extension_server() {
     let (backend, admin, api, server) = start_with_frog_server().await;
     reconcile(&backend, &Extensions, "v1.frogs.example.com").await;
     let uri = format!("{API_SERVICES}/v1.frogs.example.com");

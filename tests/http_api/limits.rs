@@ -18,8 +18,10 @@ fn labelled_object(name: &str, spec: Value) -> Value {
 }
 
 /// LimitRanges are listed by label across namespaces. Deleting them by label affects only one namespace.
+///
+/// Conformance: `limitrange-list-delete`.
 #[actix_web::test]
-async fn limitrange_list_delete() {
+async fn limit_ranges_can_be_listed_and_deleted_by_label() {
     let (_backend, api) = start().await;
     let other_namespace = json!({"metadata": {"name": "other"}});
     assert_eq!(
@@ -55,8 +57,10 @@ async fn limitrange_list_delete() {
 }
 
 /// A ResourceQuota is created, listed by label, patched, and deleted by label.
+///
+/// Conformance: `quota-lifecycle`, `quota-update-delete`.
 #[actix_web::test]
-async fn quota_lifecycle_and_quota_update_delete() {
+async fn a_quota_can_be_created_listed_patched_and_deleted() {
     let (_backend, api) = start().await;
     let quotas = format!("{DEFAULT_NAMESPACE}/resourcequotas");
     let quota = labelled_object("q", json!({"hard": {"cpu": "1", "memory": "500Mi"}}));
@@ -151,7 +155,7 @@ async fn usage_is_reported_like_metrics_server_does() {
 }
 
 #[actix_web::test]
-async fn unread_reviews_count_towards_the_limit_for_answers() {
+async fn selfsubjectreview_responses_that_are_not_read_use_up_the_memory_budget() {
     let (_backend, api) = start().await;
     let uri = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     let review = json!({"a": "a".repeat(3_000_000)}).to_string();

@@ -268,8 +268,10 @@ async fn users_cannot_grant_rights_that_they_lack() {
 }
 
 /// A SubjectAccessReview allows a request exactly if the real request is allowed.
+///
+/// Conformance: `access-reviews`.
 #[actix_web::test]
-async fn access_reviews() {
+async fn an_access_review_agrees_with_the_real_request() {
     let (_backend, api) = start().await;
     let account = json!({"kind": "ServiceAccount", "name": "ci", "namespace": "default"});
     let rules = json!([{"verbs": ["list"], "apiGroups": [""], "resources": ["configmaps"]}]);

@@ -6,8 +6,10 @@ use crate::support::custom::{cron_tab, definition, schema};
 use crate::support::kubectl::{Kubectl, kubectl_programs};
 
 /// kubectl explains a custom kind, refuses objects that violate its schema, and manages valid objects.
+///
+/// Conformance: `crd-openapi-schema`.
 #[actix_web::test]
-async fn crd_openapi_schema() {
+async fn kubectl_explains_and_validates_a_custom_kind() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
@@ -71,8 +73,10 @@ async fn crd_openapi_schema() {
 }
 
 /// Unknown fields are kept if the schema preserves them: at its root, in a nested object, or everywhere.
+///
+/// Conformance: `crd-openapi-preserve-root`, `crd-openapi-preserve-nested`, `crd-openapi-no-schema`.
 #[actix_web::test]
-async fn crd_openapi_preserve_root_and_crd_openapi_preserve_nested_and_crd_openapi_no_schema() {
+async fn unknown_fields_are_kept_where_the_schema_preserves_them() {
     let preserve = "x-kubernetes-preserve-unknown-fields";
     let open_root = json!({"type": "object", preserve: true, "properties": {"spec": {"type": "object", "description": "Deep."}}});
     let open_spec = json!({"type": "object", "properties": {
@@ -114,9 +118,9 @@ async fn crd_openapi_preserve_root_and_crd_openapi_preserve_nested_and_crd_opena
     }
 }
 
-/// `kubectl api-resources` lists all built-in kinds, and lists a custom kind after it was defined.
+/// Conformance: `aggregated-discovery-client`, `aggregated-discovery-client-crd`.
 #[actix_web::test]
-async fn aggregated_discovery_client_and_aggregated_discovery_client_crd() {
+async fn kubectl_api_resources_lists_built_in_and_custom_kinds() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let built_in_resources = kubectl.run("api-resources").await.succeeds();

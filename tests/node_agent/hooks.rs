@@ -1,4 +1,4 @@
-//! Tests lifecycle hooks with real servers. Each conformance test is named after its row in `conformance.tsv`.
+//! Tests lifecycle hooks with real servers.
 
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ async fn assert_hook_calls_server(uid: &str, hook: &str, action: Value, server: 
     node.assign_changes(LEADER_TERM, &[pod]).await.unwrap();
     node.await_report(|report, _| report.gone).await;
     assert_eq!(*server.paths.borrow(), ["/echo"]);
-    assert!(node.notes.try_recv().is_err());
+    assert!(node.events.try_recv().is_err());
 }
 
 fn exec_action(server: &Server) -> Value {
@@ -43,30 +43,30 @@ fn http_action(server: &Server) -> Value {
     json!({"httpGet": {"host": "127.0.0.1", "port": server.port, "path": "/echo"}})
 }
 
-/// A `postStart` command has run when the pod is reported as running.
+/// Conformance: `hook-poststart-exec`.
 #[actix_web::test]
-async fn hook_poststart_exec() {
+async fn a_post_start_command_runs_before_the_pod_is_reported_as_running() {
     let server = Server::http().await;
     assert_hook_calls_server("post-exec", "postStart", exec_action(&server), &server).await;
 }
 
-/// A `postStart` HTTP request has arrived when the pod is reported as running.
+/// Conformance: `hook-poststart-http`.
 #[actix_web::test]
-async fn hook_poststart_http() {
+async fn a_post_start_request_arrives_before_the_pod_is_reported_as_running() {
     let server = Server::http().await;
     assert_hook_calls_server("post-http", "postStart", http_action(&server), &server).await;
 }
 
-/// A `preStop` command runs when the pod is deleted.
+/// Conformance: `hook-prestop-exec`.
 #[actix_web::test]
-async fn hook_prestop_exec() {
+async fn a_pre_stop_command_runs_when_the_pod_is_deleted() {
     let server = Server::http().await;
     assert_hook_calls_server("pre-exec", "preStop", exec_action(&server), &server).await;
 }
 
-/// A `preStop` HTTP request arrives before the deleted pod is gone.
+/// Conformance: `hook-prestop-http`, `prestop-reaches-server`.
 #[actix_web::test]
-async fn hook_prestop_http_and_prestop_reaches_server() {
+async fn a_pre_stop_request_arrives_before_the_deleted_pod_is_gone() {
     let server = Server::http().await;
     assert_hook_calls_server("pre-http", "preStop", http_action(&server), &server).await;
 }
@@ -83,7 +83,7 @@ async fn a_container_whose_poststart_hook_fails_is_restarted() {
         .unwrap();
     let has_restarted = |status: &Value| status["containerStatuses"][0]["restartCount"] == 1;
     node.await_report(|_, status| has_restarted(status)).await;
-    let note = node.notes.recv().await.unwrap();
+    let note = node.events.recv().await.unwrap();
     assert_eq!(note.message, "PostStartHook failed: no luck\n");
     node.assign_changes(LEADER_TERM, &[marked_deleted(pod)])
         .await

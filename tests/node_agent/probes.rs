@@ -1,4 +1,4 @@
-//! Tests probes with real servers and commands. Each test is named after its row in `conformance.tsv`.
+//! Tests probes with real servers and commands.
 
 use std::fs;
 
@@ -64,7 +64,7 @@ async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncF
         new_reports.is_empty(),
         "a healthy pod sends no reports: {new_reports:?}"
     );
-    assert!(node.notes.try_recv().is_err());
+    assert!(node.events.try_recv().is_err());
     remove_pod(&mut node, pod).await;
 }
 
@@ -83,7 +83,7 @@ async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce
     assert_eq!(status["phase"], "Running");
     let mut events = Vec::new();
     while events.len() < 2 {
-        let event = node.notes.recv().await.unwrap();
+        let event = node.events.recv().await.unwrap();
         events.push(format!("{}: {}", event.reason, event.message));
     }
     remove_pod(&mut node, pod).await;
@@ -94,9 +94,9 @@ async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce
     events
 }
 
-/// A container whose HTTP liveness probe succeeds is not restarted.
+/// Conformance: `liveness-http-ok`.
 #[actix_web::test]
-async fn liveness_http_ok() {
+async fn a_successful_http_liveness_probe_causes_no_restart() {
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port, "path": "/healthz"}});
     assert_not_restarted("http-ok", probe, async || {
@@ -106,17 +106,19 @@ async fn liveness_http_ok() {
 }
 
 /// A TCP liveness probe succeeds while the port is open, even if the server answers with errors.
+///
+/// Conformance: `liveness-tcp-ok`.
 #[actix_web::test]
-async fn liveness_tcp_ok() {
+async fn a_tcp_liveness_probe_succeeds_while_the_port_is_open() {
     let server = Server::http().await;
     server.status.set(500);
     let probe = json!({"tcpSocket": {"port": server.port}});
     assert_not_restarted("tcp-ok", probe, async || server.await_requests(3, "").await).await;
 }
 
-/// A container whose gRPC liveness probe succeeds is not restarted.
+/// Conformance: `liveness-grpc-ok`.
 #[actix_web::test]
-async fn liveness_grpc_ok() {
+async fn a_successful_grpc_liveness_probe_causes_no_restart() {
     let server = Server::grpc().await;
     let probe = json!({"grpc": {"port": server.port}});
     assert_not_restarted("grpc-ok", probe, async || {
@@ -125,9 +127,9 @@ async fn liveness_grpc_ok() {
     .await;
 }
 
-/// A container whose liveness command succeeds is not restarted.
+/// Conformance: `liveness-exec-ok`.
 #[actix_web::test]
-async fn liveness_exec_ok() {
+async fn a_successful_liveness_command_causes_no_restart() {
     let server = Server::http().await;
     let url = format!("http://127.0.0.1:{}/from-inside", server.port);
     let probe = json!({"exec": {"command": ["curl", "--silent", "--noproxy", "*", url]}});
@@ -137,9 +139,9 @@ async fn liveness_exec_ok() {
     .await;
 }
 
-/// A container is restarted when its HTTP liveness probe gets the status 500.
+/// Conformance: `liveness-http-restart`.
 #[actix_web::test]
-async fn liveness_http_restart() {
+async fn a_failed_http_liveness_probe_restarts_the_container() {
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port, "path": "/healthz"}});
     let events = await_restart("http-restart", probe, async || {
@@ -153,8 +155,10 @@ async fn liveness_http_restart() {
 }
 
 /// A container is restarted when its gRPC liveness probe fails, here because the server does not speak gRPC.
+///
+/// Conformance: `liveness-grpc-restart`.
 #[actix_web::test]
-async fn liveness_grpc_restart() {
+async fn a_failed_grpc_liveness_probe_restarts_the_container() {
     let server = Server::http().await;
     let probe = json!({"grpc": {"port": server.port}, "initialDelaySeconds": 1});
     let events = await_restart("grpc-restart", probe, async || {}).await;
@@ -162,9 +166,9 @@ async fn liveness_grpc_restart() {
     assert!(events[0].starts_with(prefix), "{events:?}");
 }
 
-/// A container is restarted when its liveness command fails.
+/// Conformance: `liveness-exec-restart`.
 #[actix_web::test]
-async fn liveness_exec_restart() {
+async fn a_failed_liveness_command_restarts_the_container() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap().to_owned();
     let probe = json!({"exec": {"command": ["cat", path]}});
@@ -176,8 +180,10 @@ async fn liveness_exec_restart() {
 }
 
 /// A pod becomes ready only after the initial delay. Then its readiness follows the probe, without a restart.
+///
+/// Conformance: `readiness-initial-delay`.
 #[actix_web::test]
-async fn readiness_initial_delay() {
+async fn a_pod_becomes_ready_only_after_the_initial_delay() {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
     let server = Server::http().await;
@@ -201,9 +207,9 @@ async fn readiness_initial_delay() {
     remove_pod(&mut node, pod).await;
 }
 
-/// A pod whose readiness probe always fails is never ready, and is not restarted.
+/// Conformance: `readiness-fails`.
 #[actix_web::test]
-async fn readiness_fails() {
+async fn a_pod_whose_readiness_probe_fails_is_neither_ready_nor_restarted() {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
     let server = Server::http().await;

@@ -1,6 +1,6 @@
 //! Tests user namespaces of pods (`hostUsers`).
 
-use kagero::agent::{PodUsers, SandboxSpec};
+use kagero::agent::{SandboxSpec, UserNamespaceMode};
 use kagero::env::runtime::ContainerRuntime;
 
 use crate::node::{Node, RuntimeKind, on_new_node};
@@ -20,7 +20,7 @@ async fn pods_get_no_user_namespace_with_another_oci_runtime() {
 async fn host_uid_of_root(
     runtime: &dyn ContainerRuntime,
     node: &Node,
-    users: PodUsers,
+    users: UserNamespaceMode,
 ) -> Result<u32, String> {
     let pod_uid = format!("{}{users:?}", node.uid);
     let spec = SandboxSpec {
@@ -39,11 +39,11 @@ async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
     node: &Node,
 ) {
     let root_uid_with = async |users| host_uid_of_root(runtime, node, users).await;
-    let own_uid = root_uid_with(PodUsers::Own).await;
+    let own_uid = root_uid_with(UserNamespaceMode::Own).await;
     if node.kind == RuntimeKind::Kagero {
         let (own_uid, default_uid) = (
             own_uid.unwrap(),
-            root_uid_with(PodUsers::default()).await.unwrap(),
+            root_uid_with(UserNamespaceMode::default()).await.unwrap(),
         );
         // Each pod has its own range of 65,536 user ids, above the host's ids.
         assert!(
@@ -54,12 +54,12 @@ async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
             own_uid.abs_diff(default_uid) >= 65_536,
             "{own_uid}, {default_uid}"
         );
-        assert_eq!(root_uid_with(PodUsers::Host).await, Ok(0));
+        assert_eq!(root_uid_with(UserNamespaceMode::Host).await, Ok(0));
         return;
     }
     let error = own_uid.unwrap_err();
     let expected_flag = if node.kind == RuntimeKind::Runc {
-        assert_eq!(root_uid_with(PodUsers::default()).await, Ok(0));
+        assert_eq!(root_uid_with(UserNamespaceMode::default()).await, Ok(0));
         "--oci-runtime"
     } else {
         "--runtime kagero"

@@ -29,10 +29,10 @@ use kagero::env::exec::{Exec, ExecOutput};
 use kagero::env::network::{BoxStream, Listener, Network, Remote};
 use kagero::env::signer::Signer;
 use kagero::env::tcp::Tcp;
-use kagero::env::workers::WorkerThreads;
+use kagero::env::worker_threads::WorkerThreads;
 use kagero::http::State;
 use kagero::resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
-use kagero::resource::outside::Question;
+use kagero::resource::external_calls::Question;
 use kagero::resource::plan::{plan, questions};
 use kagero::resource::{Plan, PlanInputs, PodSecurity, Reply, Request, Status};
 use kagero::store::{Command, Event, Outcome, ProposalId, Revision, Store, View};
@@ -383,7 +383,7 @@ impl Handler<DescribeCluster> for Backend {
             recovery: None,
             restore: None,
             snapshots: None,
-            room: None,
+            quota: None,
             members: vec![MemberStatus {
                 name: "n1".into(),
                 incarnation: "0000000000000001".into(),

@@ -1,8 +1,9 @@
 //! Counts the Kubernetes conformance tests that one of our tests covers, and checks that `conformance.tsv` and the
 //! READMEs agree with the result.
 //!
-//! A test covers the row of `conformance.tsv` that has the same name, with `_` in place of `-`. A test that covers
-//! several rows joins their names with `_and_`. Tests that a macro call generates from a table count, too.
+//! A test covers the rows of `conformance.tsv` that its doc comment names, in one or more lines of the form
+//! ``Conformance: `row-name`, `other-row`.`` A test also covers the row that has the test's own name, with `_` in place
+//! of `-`. Tests that a macro call generates from a table count, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,6 +13,8 @@ use super::{Violations, sources};
 
 const LIST: &str = "tests/conformance.tsv";
 const UPDATE_HINT: &str = "run tests/count-conformance";
+/// The start of a doc comment line that names the rows that a test covers.
+const CLAIM_PREFIX: &str = "/// Conformance:";
 /// The name of the pseudo-area that sums up all areas.
 const ALL_AREAS: &str = "all";
 
@@ -39,8 +42,52 @@ impl<'a> Row<'a> {
     }
 }
 
-/// The names of all tests in a file. This includes the tests that a macro generates from entries like `name: …;`.
-fn test_names(source: &Source) -> Vec<&str> {
+/// A `Conformance:` line, which claims that the item below it covers some rows.
+struct Claim<'a> {
+    /// The byte offset of the line in its file.
+    offset: usize,
+    /// The names of the rows; `None` if the line does not have the required form.
+    rows: Option<Vec<&'a str>>,
+    /// The name of the function or table entry below the line; empty if something else follows.
+    item: &'a str,
+}
+
+/// All `Conformance:` lines of a file.
+fn claims(source: &Source) -> Vec<Claim<'_>> {
+    let mut claims = Vec::new();
+    let mut offset = 0;
+    for line in source.text.split_inclusive('\n') {
+        if let Some(list) = line.trim().strip_prefix(CLAIM_PREFIX) {
+            claims.push(Claim {
+                offset,
+                rows: parse_row_names(list),
+                item: first_item_name(&source.code[offset..]).unwrap_or_default(),
+            });
+        }
+        offset += line.len();
+    }
+    claims
+}
+
+/// Parses the rest of a `Conformance:` line: names in backticks, separated by commas and followed by a full stop.
+fn parse_row_names(list: &str) -> Option<Vec<&str>> {
+    let names = list.strip_suffix('.')?.split(',');
+    names
+        .map(|name| name.trim().strip_prefix('`')?.strip_suffix('`'))
+        .collect()
+}
+
+/// The name of the function or table entry that `code` begins with, after any attributes.
+fn first_item_name(code: &str) -> Option<&str> {
+    let mut lines = code.lines().map(str::trim);
+    let line = lines.find(|line| !line.is_empty() && !line.starts_with("#["))?;
+    let from_name = line.split_once("fn ").map_or(line, |(_, rest)| rest);
+    let (name, _) = from_name.split_once(['(', ':'])?;
+    Some(name)
+}
+
+/// The names of the functions in a file that have a test attribute. Ignored tests count, too.
+fn test_functions(source: &Source) -> Vec<&str> {
     let code = &source.code;
     let functions = source.words("fn").filter_map(|at| {
         let before = code[..at].rsplit(['}', ';', '{']).next()?;
@@ -48,7 +95,13 @@ fn test_names(source: &Source) -> Vec<&str> {
         // A macro's `$name` is not a test yet.
         (before.contains("test]") && !name.starts_with('$')).then_some(name)
     });
-    let mut names: Vec<_> = functions.collect();
+    functions.collect()
+}
+
+/// The names in a file's tables of tests. A table is a macro call with entries like `name: …;`.
+fn table_tests(source: &Source) -> Vec<&str> {
+    let code = &source.code;
+    let mut names = Vec::new();
     for (at, _) in code.match_indices("! {\n") {
         let line = code[..at].rsplit('\n').next().unwrap_or_default();
         let name = line.trim_start();
@@ -64,40 +117,58 @@ fn test_names(source: &Source) -> Vec<&str> {
     names
 }
 
-/// The rows that a test covers; `None` if a part of the test's name matches no row.
-fn rows_covered_by<'a>(test: &str, row_names: &BTreeSet<&'a str>) -> Option<Vec<&'a str>> {
-    if let Some(row) = row_names.get(test.replace('_', "-").as_str()) {
-        return Some(vec![row]);
-    }
-    let mut separators = test.match_indices("_and_");
-    separators.find_map(|(at, separator)| {
-        let mut rows = rows_covered_by(&test[..at], row_names)?;
-        rows.extend(rows_covered_by(&test[at + separator.len()..], row_names)?);
-        Some(rows)
-    })
+/// The rows that a `Conformance:` line names, or the reason why the line is wrong.
+fn claimed_rows<'a>(
+    claim: &Claim<'_>,
+    row_names: &BTreeSet<&'a str>,
+) -> Result<Vec<&'a str>, String> {
+    let Some(names) = &claim.rows else {
+        return Err(format!("write {CLAIM_PREFIX} `row-name`, `other-row`."));
+    };
+    let find_row = |name: &&str| {
+        let row = row_names.get(*name).copied();
+        row.ok_or_else(|| format!("`{name}` is not a row of {LIST}"))
+    };
+    names.iter().map(find_row).collect()
 }
 
-/// The rows that have tests, and the tests in conformance suites that cover no row.
+/// Returns the rows that have tests, and the errors: wrong `Conformance:` lines, and tests in conformance suites that
+/// cover no row.
 fn find_coverage<'a>(
     sources: &[Source],
     row_names: &BTreeSet<&'a str>,
 ) -> (BTreeSet<&'a str>, Violations) {
-    let (mut covered_rows, mut unmatched_tests) = (BTreeSet::new(), Violations::new());
+    let (mut covered_rows, mut errors) = (BTreeSet::new(), Violations::new());
+    // A table may run a function that is defined in another file.
+    let all_table_tests: BTreeSet<_> = sources.iter().flat_map(table_tests).collect();
     for source in sources {
-        for test in test_names(source) {
-            match rows_covered_by(test, row_names) {
-                Some(rows) => covered_rows.extend(rows),
-                None if source.path.starts_with("tests/conformance_") => {
-                    unmatched_tests.push(format!("{}: {test} has no row in {LIST}", source.path));
-                }
-                None => {}
+        let path = &source.path;
+        let tests = [test_functions(source), table_tests(source)].concat();
+        let claims = claims(source);
+        for claim in &claims {
+            let rows = if tests.contains(&claim.item) || all_table_tests.contains(claim.item) {
+                claimed_rows(claim, row_names)
+            } else {
+                Err("this `Conformance:` line is not on a test".to_owned())
+            };
+            match rows {
+                Ok(rows) => covered_rows.extend(rows),
+                Err(error) => errors.push(format!("{path}:{}: {error}", source.line(claim.offset))),
+            }
+        }
+        for test in tests {
+            let has_claim = claims.iter().any(|claim| claim.item == test);
+            if let Some(row) = row_names.get(test.replace('_', "-").as_str()) {
+                covered_rows.insert(*row);
+            } else if !has_claim && path.starts_with("tests/conformance_") {
+                errors.push(format!("{path}: {test} has no row in {LIST}"));
             }
         }
     }
-    (covered_rows, unmatched_tests)
+    (covered_rows, errors)
 }
 
-/// The errors in the list, except those that `test_names/count-conformance` fixes.
+/// The errors in the list, except those that `tests/count-conformance` fixes.
 fn list_errors(list: &str, tested: &BTreeSet<&str>) -> Violations {
     let comments = list.lines().filter_map(|line| line.strip_prefix("# "));
     let reasons: BTreeSet<_> = comments
@@ -239,20 +310,49 @@ fn conformance_is_counted() {
 }
 
 #[test]
-fn conformance_tests_are_found() {
-    let text = "#[test]\nfn a_b_and_c_and_d() { x! { y: 1 } }\n\
-        macro_rules! rows { () => { #[test] fn $a() {} } }\nrows! {\n    e f: \"g: 1\", {h: 1};\n    i:\n;\n}\n\
+fn a_test_covers_the_conformance_row_with_its_name() {
+    let text = "#[test]\nfn a_b() { x! { y: 1 } }\n\
+        macro_rules! rows { () => { #[test] fn $a() {} } }\nrows! {\n    e f: \"g: 1\", {h: 1};\n    e_and_f:\n;\n}\n\
         struct A { j: u8 }\nfn k() {}\n";
     let source = Source::new("tests/conformance_a.rs", text, true);
-    assert_eq!(test_names(&source), ["a_b_and_c_and_d", "e", "f", "i"]);
-    let row_names = BTreeSet::from(["a-b", "c-and-d", "e", "f"]);
-    let (tested, unmatched_tests) = find_coverage(&[source], &row_names);
+    assert_eq!(test_functions(&source), ["a_b"]);
+    assert_eq!(table_tests(&source), ["e", "f", "e_and_f"]);
+    let row_names = BTreeSet::from(["a-b", "e", "f"]);
+    let (tested, errors) = find_coverage(&[source], &row_names);
     assert_eq!(tested, row_names);
-    assert_eq!(unmatched_tests.len(), 1, "{unmatched_tests:?}");
-    assert!(
-        unmatched_tests[0].contains(": i has no row"),
-        "{unmatched_tests:?}"
-    );
+    let expected = format!("tests/conformance_a.rs: e_and_f has no row in {LIST}");
+    assert_eq!(errors, [expected]);
+}
+
+#[test]
+fn a_test_covers_the_rows_in_its_conformance_lines() {
+    let row_names = BTreeSet::from(["a", "b", "c"]);
+    let coverage = |list: &str, item: &str| {
+        let text = format!("{CLAIM_PREFIX} {list}\n{item}\n");
+        find_coverage(&[Source::new("tests/a.rs", &text, true)], &row_names)
+    };
+    let test = "#[test]\nfn works() {}";
+    let table = "rows! {\n    works: 1;\n}";
+    for item in [
+        format!("{CLAIM_PREFIX} `c`.\n{test}"),
+        format!("{test}\nrows! {{\n    {CLAIM_PREFIX} `c`.\n    entry: 1;\n}}"),
+        format!("{CLAIM_PREFIX} `c`.\npub fn works() {{}}\n{table}"),
+    ] {
+        let (tested, errors) = coverage("`a`, `b`.", &item);
+        assert_eq!(errors, Violations::new(), "{item}");
+        assert_eq!(tested, row_names, "{item}");
+    }
+    for (list, item, expected) in [
+        ("`a`, `z`.", test, "`z` is not a row"),
+        ("a, b", test, "write /// Conformance:"),
+        ("`a`.", "fn helper() {}", "is not on a test"),
+        ("`a`.", "struct A;", "is not on a test"),
+    ] {
+        let (tested, errors) = coverage(list, item);
+        assert!(tested.is_empty(), "{tested:?}");
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].contains(expected), "{errors:?}");
+    }
 }
 
 #[test]

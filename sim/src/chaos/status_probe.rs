@@ -232,7 +232,7 @@ mod tests {
                 recovery: None,
                 restore: None,
                 snapshots: None,
-                room: None,
+                quota: None,
                 members: members.iter().map(member).collect(),
             },
             running: running

@@ -140,7 +140,8 @@ fn find_base(
 /// the field `dead` is empty.)
 fn winner_incarnation(record: &RecoveryRecord) -> &str {
     let mut members = record.members.iter();
-    let found = members.find(|member| member.name == record.winner && member.dead.is_empty());
+    let found =
+        members.find(|member| member.name == record.winner && member.dead_reason.is_empty());
     found.map_or("", |winner| winner.incarnation.as_str())
 }
 
@@ -155,7 +156,7 @@ fn recovery_base(
     let survivors = record
         .members
         .iter()
-        .filter(|member| member.dead.is_empty());
+        .filter(|member| member.dead_reason.is_empty());
     // If there was only one survivor, its commit index is the highest known. With several survivors, the winner's
     // commit index may be lower than another survivor's.
     let has_one_survivor = survivors.count() == 1;

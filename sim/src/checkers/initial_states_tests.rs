@@ -58,7 +58,7 @@ fn recovery(last_term: u64, last_index: u64) -> Origin {
         name: name.to_owned(),
         incarnation: incarnation.to_string(),
         role: "voter".to_owned(),
-        dead: dead.to_owned(),
+        dead_reason: dead.to_owned(),
         last_term,
         last_index,
     };

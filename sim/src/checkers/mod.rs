@@ -11,7 +11,7 @@ pub mod budgets;
 pub mod clusters;
 pub mod compacted;
 pub mod containers;
-pub mod ends;
+pub mod exits;
 #[cfg(test)]
 mod fixtures;
 pub mod forged;
@@ -20,11 +20,11 @@ pub mod leaders;
 pub mod linearizable;
 pub mod liveness;
 pub mod membership;
+pub mod order_search;
 pub mod orphans;
 pub mod policies;
 pub mod replicas;
 pub mod revisions;
-pub mod second_opinion;
 pub mod services;
 pub mod unique;
 pub mod watches;
@@ -51,7 +51,7 @@ pub struct Checks {
     leaders: leaders::Leaders,
     revisions: revisions::RevisionChecker,
     membership: membership::MembershipChecker,
-    exits: ends::ExitChecker,
+    exits: exits::ExitChecker,
     unique: unique::UniquePodChecker,
     services: services::ServiceChecker,
     addresses: addresses::Addresses,
@@ -66,9 +66,9 @@ pub enum Violation {
     /// See [`clusters`].
     #[error(transparent)]
     Clusters(#[from] clusters::SecondCluster),
-    /// See [`ends`].
+    /// See [`exits`].
     #[error(transparent)]
-    Exits(#[from] ends::UnjustifiedExit),
+    Exits(#[from] exits::UnjustifiedExit),
     /// See [`leaders`].
     #[error(transparent)]
     Leaders(#[from] leaders::TwoLeaders),
@@ -107,11 +107,11 @@ pub(crate) fn judge_history(
 ) -> Result<(), Box<dyn std::error::Error>> {
     linearizable::check(&history.operations, applied_history)?;
     let searches = if applied_history.initial_states().is_empty() {
-        second_opinion::check(&history.operations, applied_history)?
+        order_search::check(&history.operations, applied_history)?
     } else {
-        // `second_opinion` assumes that no write is ever lost. A new epoch may lose writes, so that check is skipped.
+        // `order_search` assumes that no write is ever lost. A new epoch may lose writes, so that check is skipped.
         count("judged: over a change of epochs", 1);
-        second_opinion::SearchCounts::default()
+        order_search::SearchCounts::default()
     };
     let event_count = watches::check(&history.watches, applied_history)?;
     count("judged: requests", history.operations.len() as u64);

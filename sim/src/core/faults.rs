@@ -17,8 +17,8 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use super::checkers::{Cause, CauseKind, is_quorum};
 use super::coverage::Counter;
 use super::network::Event;
+use super::parameters::ELECTION_TIMEOUT;
 use super::peer::{CORRECT_RATE, Clock};
-use super::weather::ELECTION_TIMEOUT;
 use super::world::{CLUSTER, World};
 
 /// The furthest that a clock jumps.

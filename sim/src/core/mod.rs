@@ -1,7 +1,7 @@
 //! The core tier of the simulation tests clusters that consist only of the consensus core and the real store. It uses
 //! no async code, and runs thousands of clusters per minute.
 //!
-//! A run is a function of its seed, which determines the voters, clocks, network, faults and clients (`weather.rs`).
+//! A run is a function of its seed, which determines the voters, clocks, network, faults and clients (`parameters.rs`).
 //! In the first phase, faults are injected. Messages are lost, duplicated or late, and links are cut. Peers
 //! die, pause and join. Clocks are wrong, and voters change. Then the faults end, and the cluster must work again
 //! within a time limit. The checkers, one per file, run after every step of every peer.
@@ -10,18 +10,18 @@
 //! simulation of whole clusters tests those.
 
 pub mod batch;
-mod calm;
 pub mod checkers;
 mod clients;
 pub mod coverage;
 mod faults;
 mod history;
+mod liveness;
 mod membership;
 mod network;
+mod parameters;
 mod peer;
 pub mod run;
 pub mod trace;
-mod weather;
 mod world;
 
 pub use run::{Failure, Outcome, command, describe, play, play_to_end};

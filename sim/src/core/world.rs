@@ -22,9 +22,9 @@ use super::clients::Clients;
 use super::coverage::{Counter, Coverage};
 use super::history::{History, LogChanges, PeerLog};
 use super::network::{Event, Queue};
+use super::parameters::{self, Parameters};
 use super::peer::{CORRECT_RATE, Clock, Peer, StateMachine};
 use super::trace::{self, Sink};
-use super::weather::{self, Parameters};
 
 /// The cluster id of every run.
 pub const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
@@ -70,7 +70,7 @@ impl World {
     pub fn new(seed: u64, sink: Option<Sink>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let parameters = Parameters::draw(&mut rng);
-        let config = weather::config(&mut rng);
+        let config = parameters::config(&mut rng);
         let initial_voters: Vec<PeerId> = (1..=parameters.initial_voters).map(PeerId).collect();
         let bootstrap_configuration = Configuration {
             voters: initial_voters.iter().copied().collect(),
@@ -411,7 +411,7 @@ impl World {
             || may_delay_timeout_now && self.chance_per_mille(300)
         {
             self.coverage.increment(Counter::VeryLate);
-            latency += weather::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
+            latency += parameters::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
         }
         let event = Event::Arrive(Box::new(envelope), self.sent_count);
         self.queue.push(self.now + latency, event);
@@ -422,7 +422,7 @@ impl World {
         let mut delay = Duration::from_micros(50);
         if self.chance_per_mille(300) {
             self.coverage.increment(Counter::SnapshotLate);
-            delay = self.random_up_to(weather::ELECTION_TIMEOUT);
+            delay = self.random_up_to(parameters::ELECTION_TIMEOUT);
         }
         self.queue
             .push(self.now + delay, Event::SnapshotEncoded(id));

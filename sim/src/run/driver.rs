@@ -14,7 +14,7 @@ use kagero::env::Env;
 use kagero::env::entropy::Entropy;
 use kagero::env::machine::NoMachine;
 use kagero::env::objects::Objects;
-use kagero::env::workers::WorkerThreads;
+use kagero::env::worker_threads::WorkerThreads;
 use kagero::node::{self, Options};
 use serde_json::Value;
 

@@ -1,9 +1,9 @@
 //! [`Admission`] calls every admission webhook that is registered for a write, and then submits the write.
 //!
 //! Planning a write means computing its changes to the store. Planning also yields the *questions*: the requests that
-//! must be sent to webhooks (`resource/outside.rs`). The write is planned again after the webhooks have answered, so no
-//! lock is held and no queue is blocked while a webhook is slow. If the object changes in the meantime, the webhooks
-//! are called again with the new object.
+//! must be sent to webhooks (`resource/external_calls.rs`). The write is planned again after the webhooks have
+//! answered, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in the meantime,
+//! the webhooks are called again with the new object.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -21,7 +21,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, GetWebhookCalls, Submit};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::resource::outside::{Answers, Question};
+use crate::resource::external_calls::{Answers, Question};
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Reply, Request, Status};
 
@@ -165,7 +165,7 @@ impl Admission {
     }
 
     /// Calls webhooks until the request has all the answers that it needs. The answers are stored in
-    /// `request.options.heard`, and their size is added to `answers_memory`.
+    /// `request.options.webhook_answers`, and their size is added to `answers_memory`.
     async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
@@ -174,9 +174,9 @@ impl Admission {
         deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
-        if request.options.heard.is_none() {
+        if request.options.webhook_answers.is_none() {
             let no_answers = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
-            Arc::make_mut(request).options.heard = Some(Arc::new(no_answers));
+            Arc::make_mut(request).options.webhook_answers = Some(Arc::new(no_answers));
         }
         loop {
             let consult_result = {
@@ -211,7 +211,7 @@ impl Admission {
                 return Err(Status::timeout(reason));
             };
             let answers = answers?;
-            let stored_answers = &mut Arc::make_mut(request).options.heard;
+            let stored_answers = &mut Arc::make_mut(request).options.webhook_answers;
             if let Some(stored_answers) = stored_answers.as_mut().map(Arc::make_mut) {
                 for (question_id, answer) in answers {
                     stored_answers.add(question_id, answer);

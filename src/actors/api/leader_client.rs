@@ -23,7 +23,7 @@ use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::raft::Term;
 use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::{PodSecurity, Status};
@@ -32,7 +32,7 @@ use commit::ProposalIds;
 use prefix_locks::PrefixLocks;
 
 pub mod commit;
-mod consult;
+mod find_webhooks;
 pub mod prefix_locks;
 mod write;
 
@@ -151,8 +151,8 @@ impl LeaderClient {
     pub(super) async fn describe(self) -> Result<ClusterStatus, Status> {
         let client = self.clone();
         let run_locally = async || client.clone().describe_if_leading().await;
-        self.run_on_leader(Call::Describe, run_locally, |answer| match answer {
-            Answer::Described(status) => Ok(status),
+        self.run_on_leader(Call::GetClusterStatus, run_locally, |answer| match answer {
+            Answer::ClusterStatus(status) => Ok(status),
             other => Err(unexpected_answer(&other)),
         })
         .await
@@ -206,8 +206,8 @@ impl LeaderClient {
     pub(super) async fn cluster_usage(self) -> Result<ClusterUsage, Status> {
         let client = self.clone();
         let run_locally = async || client.usage_if_leading();
-        self.run_on_leader(Call::Measure, run_locally, |answer| match answer {
-            Answer::Measured(nodes) => {
+        self.run_on_leader(Call::GetUsage, run_locally, |answer| match answer {
+            Answer::Usage(nodes) => {
                 let nodes = nodes.into_iter();
                 Ok(nodes.map(|(name, usage)| (name, Arc::new(usage))).collect())
             }

@@ -115,7 +115,7 @@ async fn forward_chunks(
                 permit.send(Ok(queued_chunks.pop_front().expect("the queue is not empty")));
                 // Acknowledge the chunk. If sending fails, the connection is broken, and the next read from the inbox
                 // reports that.
-                drop(outbox.send(&FromDialler::LogTaken(1)));
+                drop(outbox.send(&FromDialler::LogAck(1)));
             }
             frame = inbox.next(), if final_status.is_none() => match frame {
                 Some(Ok(FromListener::Log(chunk))) if queued_chunks.len() < CHUNKS_IN_FLIGHT_MAX => {
@@ -217,7 +217,7 @@ async fn send_chunks(
         tokio::select! {
             biased;
             frame = inbox.next() => match frame {
-                Some(Ok(FromDialler::LogTaken(taken))) => credits += taken,
+                Some(Ok(FromDialler::LogAck(count))) => credits += count,
                 _ => return None,
             },
             chunk = stream.recv(), if credits > 0 => match chunk {

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecOutput};
-use crate::env::workers::LONG_BYTES_MIN;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::cache::SERVICE_NAME_LABEL;
 use crate::resource::kinds::registry::{self, Row};

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::actors::membership::joiner::Joiner;
 use crate::actors::membership::joiner::apis::FindApis;
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::crowd::ConnectionLimiter;
+use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Listener, Network, Remote};
 use crate::raft::ClusterId;
 

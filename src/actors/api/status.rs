@@ -38,11 +38,11 @@ pub(super) fn describe_cluster(
         restore: archive::restore_record::find(view, cluster.epoch).map(Box::new),
         snapshots: None,
         // How much of the state quota is used. The member with the smallest quota sets the limit.
-        room: SmallestQuota::of(&raft_status.configuration.contacts).map(|smallest| {
+        quota: SmallestQuota::of(&raft_status.configuration.contacts).map(|smallest| {
             Box::new(StateQuotaStatus {
                 used_bytes: view.memory_bytes(),
                 quota_bytes: smallest.quota,
-                smallest: smallest.node,
+                limiting_node: smallest.node,
             })
         }),
         members,

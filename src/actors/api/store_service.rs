@@ -30,10 +30,10 @@ use crate::env::Env;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::turns::Turns;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::raft::{ClusterId, PeerId, Role};
 use crate::resource::cache::usage::ClusterUsage;
-use crate::resource::outside::Question;
+use crate::resource::external_calls::Question;
 use crate::resource::{PodSecurity, Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
@@ -54,12 +54,12 @@ pub struct SubmitIfLeading(pub Vec<Request>);
 /// Another node has forwarded a request to describe the cluster. The reply is `NotLeader` unless this node leads.
 #[derive(Message)]
 #[rtype(result = "Result<ClusterStatus, Status>")]
-pub struct DescribeForwarded;
+pub struct GetStatusIfLeading;
 
 /// Another node has forwarded a request for resource usage. The reply is `NotLeader` unless this node leads.
 #[derive(Message)]
 #[rtype(result = "Result<ClusterUsage, Status>")]
-pub struct MeasureForwarded;
+pub struct GetUsageIfLeading;
 
 /// Returns this node's view of its cluster.
 #[derive(Message)]
@@ -507,10 +507,10 @@ impl Handler<DescribeCluster> for StoreService {
     }
 }
 
-impl Handler<DescribeForwarded> for StoreService {
+impl Handler<GetStatusIfLeading> for StoreService {
     type Result = LocalBoxFuture<'static, Result<ClusterStatus, Status>>;
 
-    fn handle(&mut self, _: DescribeForwarded, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetStatusIfLeading, _: &mut Self::Context) -> Self::Result {
         Box::pin(self.leader_client().describe_if_leading())
     }
 }
@@ -523,10 +523,10 @@ impl Handler<MeasureCluster> for StoreService {
     }
 }
 
-impl Handler<MeasureForwarded> for StoreService {
+impl Handler<GetUsageIfLeading> for StoreService {
     type Result = Result<ClusterUsage, Status>;
 
-    fn handle(&mut self, _: MeasureForwarded, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetUsageIfLeading, _: &mut Self::Context) -> Self::Result {
         self.leader_client().usage_if_leading()
     }
 }

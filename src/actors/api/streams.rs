@@ -117,7 +117,7 @@ impl ClientEnd {
     /// connection is broken, and the next read from the inbox reports that.
     async fn pump(mut self, outbox: Outbox<FromDialler>, mut inbox: Inbox<FromListener>) {
         let mut queued: VecDeque<ExecOutput> = VecDeque::new();
-        // The number of input chunks that may still be sent without an acknowledgement (`Taken`).
+        // The number of input chunks that may still be sent without an acknowledgement (`InputAck`).
         let mut credits = STREAM_CHUNKS_MAX;
         let mut has_ended = false;
         while !has_ended || !queued.is_empty() {
@@ -126,10 +126,10 @@ impl ClientEnd {
                 () = self.outputs.closed() => return,
                 Ok(permit) = self.outputs.reserve(), if !queued.is_empty() => {
                     permit.send(queued.pop_front().expect("the queue is not empty"));
-                    drop(outbox.send(&FromDialler::Stream(ToPod::Taken(1))));
+                    drop(outbox.send(&FromDialler::Stream(ToPod::OutputAck(1))));
                 }
                 frame = inbox.next(), if !has_ended => match frame {
-                    Some(Ok(FromListener::Stream(FromPod::Taken(taken)))) => credits += taken,
+                    Some(Ok(FromListener::Stream(FromPod::InputAck(count)))) => credits += count,
                     Some(Ok(FromListener::Stream(FromPod::Output(output))))
                         if queued.len() < STREAM_CHUNKS_MAX =>
                     {
@@ -224,7 +224,7 @@ impl PodEnd {
             stdin: self.exec.stdin.is_some(),
             terminal: self.exec.size.is_some(),
         })?;
-        // The number of output chunks that may still be sent without an acknowledgement (`Taken`).
+        // The number of output chunks that may still be sent without an acknowledgement (`OutputAck`).
         let mut credits = STREAM_CHUNKS_MAX;
         loop {
             if self.has_input_ended && self.queued.is_empty() {
@@ -245,7 +245,7 @@ impl PodEnd {
                         // The command has closed its input. The client is not notified, and may still send more input.
                         self.exec.stdin = None;
                     }
-                    send(FromPod::Taken(1))?;
+                    send(FromPod::InputAck(1))?;
                 }
                 output = self.exec.output.recv(), if credits > 0 => match output {
                     Some(ended @ ExecOutput::Ended(_)) => return Some(ended),
@@ -275,7 +275,7 @@ impl PodEnd {
                     size_sender.send_replace(size);
                 }
             }
-            ToPod::Taken(taken) => *credits += taken,
+            ToPod::OutputAck(count) => *credits += count,
             ToPod::Input(_) | ToPod::Open(_) => return None,
         }
         Some(())

@@ -26,8 +26,8 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
 use crate::env::tls::TlsClient;
-use crate::env::workers::WorkerThreads;
-use crate::resource::outside::{Address, Answer, Question};
+use crate::env::worker_threads::WorkerThreads;
+use crate::resource::external_calls::{Address, Answer, Question};
 use crate::resource::schema::document;
 use crate::store::View;
 

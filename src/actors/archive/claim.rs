@@ -46,11 +46,13 @@ const VOID_SUFFIX: &str = ".void.json";
 #[serde(rename_all = "kebab-case")]
 pub enum Purpose {
     /// A cluster is bootstrapped, empty or from a snapshot.
-    Formation,
+    #[serde(rename = "formation")]
+    Bootstrap,
     /// A majority of the voters was lost, and the surviving nodes continue the cluster.
     Recovery,
     /// The epoch was already running when the archive was configured. The claim only marks the archive as in use.
-    Keeping,
+    #[serde(rename = "keeping")]
+    AlreadyRunning,
 }
 
 /// A claim, as its object stores it.
@@ -253,14 +255,14 @@ impl Claim {
         };
         let continues_epoch =
             |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
-        if self.purpose == Purpose::Keeping
+        if self.purpose == Purpose::AlreadyRunning
             || summaries().any(|(_, summary)| continues_epoch(summary.cluster))
         {
             return false;
         }
         // A claimant that belongs to another epoch has given up its bootstrap. This is not true for a recovery, whose
         // claimant belongs to the previous epoch until it begins the claimed one.
-        let is_bootstrap = self.purpose == Purpose::Formation;
+        let is_bootstrap = self.purpose == Purpose::Bootstrap;
         let claimant_gave_up =
             is_bootstrap && summaries().any(|(report, _)| report.id == self.claimant);
         let is_successor = |report: &RecoveryReport| {
@@ -340,7 +342,7 @@ mod tests {
                 address: address.into(),
             },
             contact: Bytes::new(),
-            recovers: false,
+            is_coordinating: false,
             summary,
         };
         (address.into(), report)
@@ -377,7 +379,7 @@ mod tests {
                 .map(|seed| (*seed).to_owned())
                 .collect::<Vec<_>>()
         };
-        let claim = claim(3, Purpose::Formation);
+        let claim = claim(3, Purpose::Bootstrap);
         let all = seeds(&["c:1", "b:1", "a:1"]);
         assert_eq!(claim.check_may_bootstrap(&all, "c:1"), Ok(()));
         let some_seeds = seeds(&["a:1", "c:1"]);
@@ -395,7 +397,7 @@ mod tests {
         let (with_claimant, without_claimant) = ([PeerId(1)].into(), [PeerId(2)].into());
         assert!(claim(3, Purpose::Recovery).is_aborted_recovery(&with_claimant));
         assert!(!claim(3, Purpose::Recovery).is_aborted_recovery(&without_claimant));
-        assert!(!claim(3, Purpose::Formation).is_aborted_recovery(&with_claimant));
+        assert!(!claim(3, Purpose::Bootstrap).is_aborted_recovery(&with_claimant));
     }
 
     /// The id of the process that made the claim.
@@ -421,27 +423,27 @@ mod tests {
 
     #[test]
     fn a_claim_is_void_once_its_claimant_belongs_to_another_epoch() {
-        use Purpose::{Formation, Recovery};
+        use Purpose::{Bootstrap, Recovery};
         let (no_epoch, earlier_epoch, claimed_epoch) = (None, Some(2), Some(3));
         let claimant = |epoch| Some((CLAIMANT, epoch));
-        assert!(is_void(Formation, claimant(earlier_epoch), None, false));
+        assert!(is_void(Bootstrap, claimant(earlier_epoch), None, false));
         assert!(
-            is_void(Formation, claimant(earlier_epoch), None, true),
+            is_void(Bootstrap, claimant(earlier_epoch), None, true),
             "the claim should be void, because another node wrote the archived data"
         );
         assert!(
-            !is_void(Formation, None, None, false),
+            !is_void(Bootstrap, None, None, false),
             "the claim should stay valid if nobody answers"
         );
         assert!(!is_void(
-            Formation,
+            Bootstrap,
             claimant(no_epoch),
             Some((SEED, earlier_epoch)),
             false
         ));
-        assert!(!is_void(Formation, claimant(claimed_epoch), None, false));
+        assert!(!is_void(Bootstrap, claimant(claimed_epoch), None, false));
         assert!(!is_void(
-            Formation,
+            Bootstrap,
             claimant(earlier_epoch),
             Some((SEED, claimed_epoch)),
             false
@@ -457,34 +459,34 @@ mod tests {
 
     #[test]
     fn a_claim_is_void_once_its_claimant_is_dead_and_no_node_is_in_its_epoch() {
-        use Purpose::{Formation, Keeping, Recovery};
+        use Purpose::{AlreadyRunning, Bootstrap, Recovery};
         let (earlier, later) = (Some(2), Some(4));
         let successor = Some((SUCCESSOR, None));
         let seed = |epoch| Some((SEED, epoch));
-        assert!(is_void(Formation, successor, seed(earlier), false));
+        assert!(is_void(Bootstrap, successor, seed(earlier), false));
         assert!(is_void(Recovery, successor, seed(None), false));
         assert!(
-            !is_void(Keeping, successor, seed(earlier), false),
+            !is_void(AlreadyRunning, successor, seed(earlier), false),
             "the claim should stay valid if the epoch began before the claim"
         );
         assert!(
-            !is_void(Formation, successor, seed(earlier), true),
+            !is_void(Bootstrap, successor, seed(earlier), true),
             "the claim should stay valid if the archive has data of the epoch"
         );
         assert!(
-            !is_void(Formation, successor, None, false),
+            !is_void(Bootstrap, successor, None, false),
             "the claim should stay valid if a seed does not answer"
         );
         assert!(
-            !is_void(Formation, successor, successor, false),
+            !is_void(Bootstrap, successor, successor, false),
             "the claim should stay valid if one process answers for both seeds"
         );
         assert!(
-            !is_void(Formation, successor, seed(later), false),
+            !is_void(Bootstrap, successor, seed(later), false),
             "the claim should stay valid if a seed is in a later epoch"
         );
         assert!(
-            !is_void(Formation, successor, Some((CLAIMANT, None)), false),
+            !is_void(Bootstrap, successor, Some((CLAIMANT, None)), false),
             "the claim should stay valid if the claimant is alive at another address"
         );
     }

@@ -167,7 +167,7 @@ impl ArchiveOwner {
                     address: own_address.clone(),
                 },
                 contact: self.contact.encode(),
-                recovers: false,
+                is_coordinating: false,
                 summary,
             };
             reports.insert(own_address.clone(), report);
@@ -179,7 +179,7 @@ impl ArchiveOwner {
                 deadline: Instant::now() + Duration::from_millis(REPORT_TIMEOUT_MS),
             };
             match self.rpc_client.send(request).await {
-                Ok(Ok(Answer::Testified(report))) => Some((address, report)),
+                Ok(Ok(Answer::RecoveryReport(report))) => Some((address, report)),
                 _ => None,
             }
         });
@@ -192,7 +192,7 @@ impl ArchiveOwner {
         Claim {
             cluster: cluster.id,
             epoch: cluster.epoch,
-            purpose: Purpose::Keeping,
+            purpose: Purpose::AlreadyRunning,
             claimant: self.id,
             node: self.contact.name.clone(),
             address: self.contact.address.clone(),

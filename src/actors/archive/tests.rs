@@ -54,7 +54,7 @@ fn claim(claimant: u64) -> Claim {
     Claim {
         cluster: 7,
         epoch: 3,
-        purpose: Purpose::Formation,
+        purpose: Purpose::Bootstrap,
         claimant: PeerId(claimant),
         node: format!("n{claimant}"),
         address: format!("n{claimant}:1"),

@@ -45,7 +45,7 @@ fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
         name: report.process.name.clone(),
         incarnation: id.to_string(),
         role: if report.is_voter { "voter" } else { "standby" }.to_owned(),
-        dead: evidence_of_death,
+        dead_reason: evidence_of_death,
         last_term,
         last_index,
     }
@@ -76,9 +76,9 @@ pub(crate) fn writes_to_store(
     entropy: &mut dyn RngCore,
 ) -> Vec<Operation> {
     // A member's field `dead` holds the evidence of its death, and is empty for a survivor.
-    let dead_members = record.members.iter().filter(|m| !m.dead.is_empty());
+    let dead_members = record.members.iter().filter(|m| !m.dead_reason.is_empty());
     let lines: Vec<_> = dead_members
-        .map(|m| format!("{}: {}", m.name, m.dead))
+        .map(|m| format!("{}: {}", m.name, m.dead_reason))
         .collect();
     let data = json!({
         "time": record.time,
@@ -156,7 +156,11 @@ mod tests {
     #[test]
     fn a_record_says_why_members_count_as_dead_and_which_writes_may_be_lost() {
         let record = describe(&plan(), "n1");
-        let dead: Vec<_> = record.members.iter().map(|m| m.dead.as_str()).collect();
+        let dead: Vec<_> = record
+            .members
+            .iter()
+            .map(|m| m.dead_reason.as_str())
+            .collect();
         let superseded = "superseded by incarnation 0000000000000016";
         assert_eq!(dead, ["", superseded, "the operator's word"]);
         let lost = &record.may_be_lost;

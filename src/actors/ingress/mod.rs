@@ -39,7 +39,7 @@ use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::timers;
-use crate::env::workers::catch_panic_async;
+use crate::env::worker_threads::catch_panic_async;
 use crate::raft::PeerId;
 use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
 use crate::resource::cache::nodes::INCARNATION;

@@ -225,7 +225,7 @@ mod tests {
             uid: pod["metadata"]["uid"].as_str().unwrap().to_owned(),
             pod: pod.to_string().into(),
             status: json!({ "phase": phase }).to_string().into(),
-            seal: bytes::Bytes::new(),
+            signature: bytes::Bytes::new(),
         }
     }
 

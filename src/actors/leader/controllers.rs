@@ -6,6 +6,7 @@
 mod batch;
 mod changes;
 mod churn;
+mod event_sweep;
 mod pace;
 mod reconciling;
 #[cfg(test)]
@@ -20,15 +21,15 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::watch;
 
-use super::effort::SlowStepDetector;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
+use super::slow_steps::SlowStepDetector;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::control::{
     Controller, EventFilter, EventTtl, OUTCOME_WRITES_MAX, WorkQueue, pod_events,
 };
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::cache::Change;
 use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::outside_metrics::OutsideMetrics;
@@ -37,6 +38,7 @@ use crate::store::Revision;
 use batch::{Batch, KeyWrites, events_of_replies, retry_after};
 use changes::{ChangesMapped, PendingChanges};
 use churn::PodChurn;
+use event_sweep::{SWEEP_DELAY, SWEEP_INTERVAL};
 use pace::{KeyWork, Pacer};
 use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, scan_cost_bytes};
@@ -50,23 +52,12 @@ const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
 const MAPPING_BUDGET: Duration = Duration::from_millis(3);
 /// The maximum number of submits in flight. A few submits hide the commit latency; more would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
-/// How often expired Events are deleted (a sweep). Events expire after an hour.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Pause before the next sweep if there may be more expired Events, so that other writes get their turn.
-const SWEEP_DELAY: Duration = Duration::from_millis(100);
 /// Shortest wait of the timer, so that the actor does not busy-loop while the clock does not advance.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// Queues the keys that the next pending change affects. Returns false if no change is pending.
 type MapStep =
     fn(&mut PendingChanges, &[Box<dyn Controller>], &Cache, &mut [WorkQueue<ObjectKey>]) -> bool;
-
-/// The store has answered the requests that delete expired Events.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct EventsSwept {
-    leadership: u64,
-}
 
 /// Runs all controllers.
 pub struct ControllerHost {
@@ -77,7 +68,7 @@ pub struct ControllerHost {
     entropy: Entropy,
     rate_limit: EventFilter,
     /// Incremented when leadership begins and when it ends. A message with an older value is stale and is ignored.
-    leadership: u64,
+    leadership_id: u64,
     /// The leader state while the cache is still being filled. Never set together with `leading`.
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
@@ -148,7 +139,7 @@ impl ControllerHost {
             clock,
             entropy,
             rate_limit: EventFilter::default(),
-            leadership: 0,
+            leadership_id: 0,
             loading: None,
             leading: None,
             timer: None,
@@ -204,11 +195,12 @@ impl ControllerHost {
             .pending_changes
             .take_job(&self.controllers, &leading.cache);
         let Some(job) = job else { return };
-        let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
+        let (workers, me) = (self.workers.clone(), ctx.address());
+        let leadership_id = self.leadership_id;
         let mapping = async move {
             let mapped = workers.run(bytes, move || job.run()).await;
             me.do_send(ChangesMapped {
-                leadership,
+                leadership_id,
                 mapped: mapped.unwrap_or_default(),
             });
         };
@@ -281,13 +273,14 @@ impl ControllerHost {
             wall: self.clock.wall(),
             seed: self.entropy.next_u64(),
         };
-        let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
+        let (workers, me) = (self.workers.clone(), ctx.address());
+        let leadership_id = self.leadership_id;
         let run = async move {
             // A panic is caught for each key separately, so no key is lost.
             let ended = workers.run(LONG_BYTES_MIN, move || round.run()).await;
             let (done, leftover_keys) = ended.unwrap_or_default();
             me.do_send(RoundEnded {
-                leadership,
+                leadership_id,
                 done,
                 leftover_keys,
             });
@@ -340,9 +333,9 @@ impl ControllerHost {
         }
     }
 
-    /// Returns the leader state, unless leadership has changed since the message with this `leadership` was sent.
-    fn state_if_current(&mut self, leadership: u64) -> Option<&mut LeaderState> {
-        let is_current = leadership == self.leadership;
+    /// Returns the leader state, unless leadership has changed since the message with this `leadership_id` was sent.
+    fn state_if_current(&mut self, leadership_id: u64) -> Option<&mut LeaderState> {
+        let is_current = leadership_id == self.leadership_id;
         self.leading.as_mut().filter(|_| is_current)
     }
 
@@ -354,30 +347,6 @@ impl ControllerHost {
         while let Some((controller, key)) = leading.pace.pop_due(now) {
             leading.queues[controller].done(&key);
         }
-    }
-
-    /// Deletes expired Events. Only one sweep runs at a time, because a second one would find the same Events.
-    fn sweep_events(&mut self, now: Duration, ctx: &mut Context<Self>) {
-        let Some(leading) = &mut self.leading else {
-            return;
-        };
-        if now < leading.next_sweep || leading.is_sweeping {
-            return;
-        }
-        leading.next_sweep = now + SWEEP_INTERVAL;
-        let deletes = leading.events.sweep(self.clock.wall());
-        if deletes.is_empty() {
-            return;
-        }
-        leading.is_sweeping = true;
-        let answer = self.submit.send(Submit(deletes));
-        let (leadership, me) = (self.leadership, ctx.address());
-        let wait = async move {
-            // The result does not matter: the next sweep finds what is still there.
-            let _ = answer.await;
-            me.do_send(EventsSwept { leadership });
-        };
-        ctx.spawn(wait.into_actor(self));
     }
 
     /// Submits Events without waiting for a reply. Drops Events that exceed the rate limit.
@@ -519,7 +488,7 @@ impl Handler<CacheCompleted> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, CacheCompleted { term, cache }: CacheCompleted, ctx: &mut Context<Self>) {
-        self.leadership += 1;
+        self.leadership_id += 1;
         self.leading = self.loading.take().map(|leading| LeaderState {
             applied: cache.revision(),
             cache,
@@ -534,7 +503,7 @@ impl Handler<CacheEnded> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, _: CacheEnded, ctx: &mut Context<Self>) {
-        self.leadership += 1;
+        self.leadership_id += 1;
         (self.loading, self.leading) = (None, None);
         self.set_timer(self.clock.now(), ctx);
     }
@@ -575,24 +544,10 @@ impl Handler<ChangesMapped> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: ChangesMapped, ctx: &mut Context<Self>) {
-        if let Some(leading) = self.state_if_current(message.leadership) {
+        if let Some(leading) = self.state_if_current(message.leadership_id) {
             let queues = &mut leading.queues;
             leading.pending_changes.finish_job(message.mapped, queues);
             self.advance(ctx);
         }
-    }
-}
-
-impl Handler<EventsSwept> for ControllerHost {
-    type Result = ();
-
-    fn handle(&mut self, message: EventsSwept, ctx: &mut Context<Self>) {
-        let now = self.clock.now();
-        let Some(leading) = self.state_if_current(message.leadership) else {
-            return;
-        };
-        leading.is_sweeping = false;
-        leading.next_sweep = now + SWEEP_DELAY;
-        self.set_timer(now, ctx);
     }
 }

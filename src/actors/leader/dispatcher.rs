@@ -185,7 +185,7 @@ impl Dispatcher {
         let proposed = self.peer.send(Propose {
             time_ms: now.as_millisecond(),
             term: None,
-            asked_before: None,
+            retry_planned_at: None,
             transactions: transactions.into_iter().map(|t| (None, t)).collect(),
         });
         let me = ctx.address();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::raft::Term;
 use crate::resource::Cache;
 use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};

@@ -233,7 +233,7 @@ impl MachineKeeper {
         let interrupted_pods = leading.interrupted_pods();
         let ledger = &mut leading.ledger;
         ledger.add(options, machines, interrupted_pods, &leading.stopped, now);
-        leading.stopped.retain(|id| ledger.on.contains(id));
+        leading.stopped.retain(|id| ledger.running_ids.contains(id));
         let running = machines
             .iter()
             .filter(|machine| machine.power == Power::On)

@@ -27,7 +27,7 @@ use crate::control::metric_queries;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::Cache;
 use crate::resource::cache::Cached;
 use crate::resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Subject};

@@ -18,15 +18,15 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio::time::Instant;
 
-use super::effort::SlowStepDetector;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
+use super::slow_steps::SlowStepDetector;
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::protocol::messages::Submit;
 use crate::control::EventFilter;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::{WorkerThreads, catch_panic};
+use crate::env::worker_threads::{WorkerThreads, catch_panic};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
 use crate::schedule::{

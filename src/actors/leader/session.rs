@@ -461,14 +461,14 @@ impl Handler<Received> for NodeSession {
             });
         }
         match message {
-            ToLeader::Holds(pods) if self.held_pods.len() + pods.len() > HELD_PODS_MAX => {
+            ToLeader::HeldPods(pods) if self.held_pods.len() + pods.len() > HELD_PODS_MAX => {
                 tracing::error!(
                     node = self.target.name,
                     "a node holds more than {HELD_PODS_MAX} pods"
                 );
                 self.outbox = None;
             }
-            ToLeader::Holds(pods) => self.held_pods.extend(pods),
+            ToLeader::HeldPods(pods) => self.held_pods.extend(pods),
             ToLeader::Opened(description) => {
                 self.backoff.reset();
                 self.store_description(&description, ctx);
@@ -495,8 +495,8 @@ impl Handler<Received> for NodeSession {
                 );
                 self.write_pending(ctx);
             }
-            ToLeader::Notes(notes) => self.write_events(notes),
-            ToLeader::Evicting(remaining_ms) => self.on_termination_notice(remaining_ms, ctx),
+            ToLeader::PodEvents(events) => self.write_events(events),
+            ToLeader::TerminationNotice(in_ms) => self.on_termination_notice(in_ms, ctx),
             ToLeader::Refused(_) => unreachable!("handled above"),
         }
     }

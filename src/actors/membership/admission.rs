@@ -37,7 +37,7 @@ pub struct Admit {
     pub contact: Contact,
     /// True if the incarnation was admitted before. If its Node object was deleted, the object is recreated. Such an
     /// incarnation never takes the name back from a later process.
-    pub again: bool,
+    pub is_rejoin: bool,
 }
 
 /// The process that currently has the requested name.
@@ -55,10 +55,10 @@ impl Holder {
     pub(super) fn needs_probe(&self, request: &Admit) -> bool {
         let is_worker = request.contact.token.is_some();
         // A worker that is not ready has no recent contact, but it may still be running.
-        if is_worker && !request.again {
+        if is_worker && !request.is_rejoin {
             return true;
         }
-        self.is_on_machine_of(request) && (request.again || !self.is_at_address_of(request))
+        self.is_on_machine_of(request) && (request.is_rejoin || !self.is_at_address_of(request))
     }
 
     /// Returns the *occupant*: the process at the holder's address. `id` and `contact` are those of the process that
@@ -78,7 +78,7 @@ impl Holder {
     ) -> Result<(), Status> {
         let Contact { address, .. } = &self.contact;
         let name = &request.contact.name;
-        if request.again && occupant != Some(request.id) {
+        if request.is_rejoin && occupant != Some(request.id) {
             if occupant.is_none() && self.is_at_address_of(request) {
                 return Err(self.undecided_error(request));
             }
@@ -160,7 +160,7 @@ mod tests {
     struct Case {
         same_machine: bool,
         same_address: bool,
-        again: bool,
+        is_rejoin: bool,
         is_leader: bool,
         has_recent_contact: bool,
         /// Whether the requesting process has joined with a token.
@@ -188,7 +188,7 @@ mod tests {
         let request = Admit {
             id: NEWCOMER,
             contact: request,
-            again: case.again,
+            is_rejoin: case.is_rejoin,
         };
         let code = holder.check_takeover(&request, case.occupant).err();
         let code = code.map_or(ADMITTED, |status| status.code);
@@ -212,7 +212,7 @@ mod tests {
     const RESTART: Case = Case {
         same_machine: true,
         same_address: true,
-        again: false,
+        is_rejoin: false,
         is_leader: false,
         has_recent_contact: true,
         worker: false,
@@ -232,7 +232,7 @@ mod tests {
     };
     /// A process that was admitted before.
     const RETURNING: Case = Case {
-        again: true,
+        is_rejoin: true,
         ..RESTART
     };
 
@@ -357,11 +357,11 @@ mod tests {
     #[test]
     fn returning_node_whose_name_was_taken_over_is_superseded() {
         let elsewhere = Case {
-            again: true,
+            is_rejoin: true,
             ..OTHER_MACHINE
         };
         let moved = Case {
-            again: true,
+            is_rejoin: true,
             ..OTHER_ADDRESS
         };
         let cases = [

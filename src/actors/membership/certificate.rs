@@ -99,7 +99,7 @@ impl CertificateRenewer {
         for address in members {
             let request = CertificateRequest {
                 token: self.token.text.clone(),
-                wish: self.join_request.clone(),
+                join_request: self.join_request.clone(),
                 public_key: key.public.clone().into(),
             };
             match get_certificate(&*self.network, address, request).await {

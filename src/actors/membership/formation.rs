@@ -42,11 +42,11 @@ pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) ->
     let deadline = Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS);
     let request = RpcRequest {
         address: address.to_owned(),
-        call: Call::Who,
+        call: Call::GetIdentity,
         deadline,
     };
     match rpc_client.send(request).await {
-        Ok(Ok(Answer::Who(identity))) => Some(identity),
+        Ok(Ok(Answer::Identity(identity))) => Some(identity),
         Ok(Ok(other)) => {
             tracing::warn!(address, ?other, "a seed sent the wrong kind of answer");
             None
@@ -81,7 +81,7 @@ pub(super) async fn ask_to_form(
     let requests = others.into_iter().map(async |(id, address)| {
         let request = RpcRequest {
             address,
-            call: Call::Form {
+            call: Call::Bootstrap {
                 cluster,
                 configuration: configuration.clone(),
             },
@@ -92,7 +92,7 @@ pub(super) async fn ask_to_form(
     let mut replies = FormReplies::default();
     for (id, answer) in futures::future::join_all(requests).await {
         match answer {
-            Ok(Ok(Answer::Formed)) => replies.accepted.push(id),
+            Ok(Ok(Answer::Bootstrapped)) => replies.accepted.push(id),
             Ok(Err(RpcError::Refused(status))) => replies.vetoed |= status.code == VETO_CODE,
             _ => {}
         }

@@ -58,8 +58,8 @@ pub struct EnterEpoch(pub ClusterId);
 
 /// Asks this node to join a new cluster. Sent by the seed that bootstraps the cluster.
 #[derive(Message)]
-#[rtype(result = "Result<(), FormRefused>")]
-pub struct Form {
+#[rtype(result = "Result<(), BootstrapRefused>")]
+pub struct Bootstrap {
     /// The new cluster.
     pub cluster: ClusterId,
     /// The cluster's first Raft configuration.
@@ -68,7 +68,7 @@ pub struct Form {
 
 /// Why a seed refuses to belong to a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FormRefused {
+pub enum BootstrapRefused {
     /// A cluster exists already, so no other one may be bootstrapped.
     #[error("{0}")]
     ClusterExists(String),
@@ -88,9 +88,9 @@ pub struct JoinState {
     /// The node's cluster.
     pub cluster: Option<ClusterId>,
     /// Whether the node has no cluster, and a leader recently tried to reach an earlier process of the node.
-    pub called: bool,
+    pub contacted_by_leader: bool,
     /// Whether the node has no cluster, and is about to bootstrap a cluster.
-    pub bootstraps: bool,
+    pub is_bootstrapping: bool,
 }
 
 /// What a joiner knows at its start about its own node and the seeds.
@@ -251,7 +251,7 @@ impl Joiner {
     ) -> impl Iterator<Item = &'a str> {
         let own = self.config.id;
         let others = identities.iter();
-        let others = others.filter(move |(_, identity)| identity.bootstraps && identity.id != own);
+        let others = others.filter(move |(_, seed)| seed.is_bootstrapping && seed.id != own);
         others.map(|(address, _)| address.as_str())
     }
 
@@ -330,7 +330,7 @@ impl Joiner {
             return Action::Join(address);
         }
         // If a leader tries to reach this node or a seed, the leader's cluster is still alive on other nodes.
-        let seed_was_contacted = identities.values().any(|identity| identity.called);
+        let seed_was_contacted = identities.values().any(|seed| seed.contacted_by_leader);
         if self.contacting_leader().is_some() || seed_was_contacted {
             return Action::Wait;
         }
@@ -514,32 +514,32 @@ impl Handler<RoundEnded> for Joiner {
     }
 }
 
-impl Handler<Form> for Joiner {
-    type Result = Result<(), FormRefused>;
+impl Handler<Bootstrap> for Joiner {
+    type Result = Result<(), BootstrapRefused>;
 
-    fn handle(&mut self, form: Form, _: &mut Self::Context) -> Self::Result {
-        let (cluster, configuration) = (form.cluster, form.configuration);
+    fn handle(&mut self, bootstrap: Bootstrap, _: &mut Self::Context) -> Self::Result {
+        let (cluster, configuration) = (bootstrap.cluster, bootstrap.configuration);
         let is_other_cluster = |(own, _): &(ClusterId, Configuration)| *own != cluster;
         match self.cluster() {
             Some(own) if own == cluster => Ok(()),
             Some(own) => {
                 let reason = format!("this node belongs to cluster {:016x}", own.id);
-                Err(FormRefused::ClusterExists(reason))
+                Err(BootstrapRefused::ClusterExists(reason))
             }
             None if !configuration.contacts.contains_key(&self.config.id) => {
                 let reason = "the configuration names another incarnation of this node";
-                Err(FormRefused::Invalid(reason))
+                Err(BootstrapRefused::Invalid(reason))
             }
             None if self.new_cluster.as_ref().is_some_and(is_other_cluster) => {
                 tracing::warn!(
                     "two seeds try to bootstrap a cluster each: give all nodes the same seeds"
                 );
                 let reason = "this node is bootstrapping another cluster";
-                Err(FormRefused::Invalid(reason))
+                Err(BootstrapRefused::Invalid(reason))
             }
             None if self.contacting_leader().is_some() => {
                 let reason = "a leader called for an earlier process of this node".to_owned();
-                Err(FormRefused::ClusterExists(reason))
+                Err(BootstrapRefused::ClusterExists(reason))
             }
             None => {
                 self.new_cluster = Some((cluster, configuration.clone()));
@@ -580,8 +580,8 @@ impl Handler<GetJoinState> for Joiner {
             .is_some_and(RestoreState::is_claiming);
         MessageResult(JoinState {
             cluster,
-            called: cluster.is_none() && self.contacting_leader().is_some(),
-            bootstraps: cluster.is_none() && (is_claiming || self.new_cluster.is_some()),
+            contacted_by_leader: cluster.is_none() && self.contacting_leader().is_some(),
+            is_bootstrapping: cluster.is_none() && (is_claiming || self.new_cluster.is_some()),
         })
     }
 }

@@ -73,7 +73,7 @@ fn authorized_source(
     let is_from_pods_node = match peer_role {
         PeerRole::Member => true,
         PeerRole::Worker(worker) => worker.node == node && owns_node_name(view, worker),
-        PeerRole::Stranger => false,
+        PeerRole::Unauthenticated => false,
     };
     let has_ended = matches!(
         pod["status"]["phase"].as_str(),

@@ -444,7 +444,7 @@ impl Handler<Admit> for Membership {
                 .ok_or_else(not_leader)?;
             // A process exits when it is told that a later process has taken its name. So that answer must be based on
             // the newest state, and a quorum must first confirm that this node still leads.
-            let view = if request.again {
+            let view = if request.is_rejoin {
                 let newest = peer.send(ReadIndex).await.map_err(stopping)?;
                 newest.map_err(|_| not_leader())?
             } else {

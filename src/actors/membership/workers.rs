@@ -39,7 +39,7 @@ use crate::store::{Revision, View};
 /// the current certificate authorities, so all workers trust a new cluster secret within ten minutes.
 const RENEW_AFTER_SECONDS: u64 = 600;
 /// How long an unauthenticated client may stay connected. It can only request a certificate.
-const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
+const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a worker's [`Contact`]. The limit is needed because every node keeps a copy of each contact, and
 /// a Node object is written even if the state is over its quota.
 const CONTACT_BYTES_MAX: usize = 16 << 10;
@@ -195,7 +195,7 @@ fn check_token(allowed: Option<TokenScope>, now: SystemTime) -> Result<TokenScop
     })?;
     let unix_time = now.duration_since(SystemTime::UNIX_EPOCH);
     let has_expired = |expiry: u64| unix_time.is_ok_and(|now| now.as_secs() > expiry);
-    if allowed.ends.is_some_and(has_expired) {
+    if allowed.expires_at.is_some_and(has_expired) {
         let token = &allowed.token;
         return Err(forbidden(format!(
             "the token {token:?} has expired: make a new one with `kagero token`"
@@ -223,7 +223,7 @@ impl WorkerService {
         cache.1.clone()
     }
 
-    /// The current role of a connection's remote end. A revoked worker counts as unauthenticated (`Stranger`). Until
+    /// The current role of a connection's remote end. A revoked worker counts as unauthenticated. Until
     /// this node has the list of revocations, all workers count as unauthenticated.
     pub fn role(&self, peer_role: &PeerRole) -> Role {
         let PeerRole::Worker(worker) = peer_role else {
@@ -236,7 +236,7 @@ impl WorkerService {
         if is_allowed && worker.is_valid(self.clock.wall().into()) {
             Role::Worker
         } else {
-            Role::Stranger
+            Role::Unauthenticated
         }
     }
 
@@ -249,7 +249,7 @@ impl WorkerService {
                     timers::sleep(ROLE_CHECK_INTERVAL).await;
                 }
             }
-            Role::Stranger => tokio::time::sleep(STRANGER_TIMEOUT).await,
+            Role::Unauthenticated => tokio::time::sleep(UNAUTHENTICATED_TIMEOUT).await,
         }
     }
 
@@ -270,7 +270,7 @@ impl WorkerService {
         let secret =
             secret.ok_or_else(|| forbidden("this cluster has no secret, and no tokens"))?;
         let now = SystemTime::from(self.clock.wall());
-        let node = &request.wish.node;
+        let node = &request.join_request.node;
         let cert = match peer_role {
             PeerRole::Worker(cert) if cert.node == *node => Some(&**cert),
             _ => None,
@@ -293,7 +293,7 @@ impl WorkerService {
         let token = &allowed.token;
         let view = self.view()?;
         check_worker_name(&view, node)?;
-        check_labels(&request.wish.labels)?;
+        check_labels(&request.join_request.labels)?;
         let revoked = self.revocations(&view);
         if revoked.tokens.contains(token) {
             return Err(forbidden(format!(
@@ -305,7 +305,7 @@ impl WorkerService {
                 "the node {node:?} was revoked: give this one another --name"
             )));
         }
-        let request_with_limits = (&allowed, &request.wish);
+        let request_with_limits = (&allowed, &request.join_request);
         let key_and_process = (&*request.public_key, process);
         let random = self.entropy.bytes();
         let chain = issuer.certify(request_with_limits, key_and_process, now, random);
@@ -353,7 +353,7 @@ impl WorkerService {
                 "this node's certificate is for {:?}, not for {:?}",
                 worker.node, contact.name
             ))),
-            PeerRole::Stranger => Err(forbidden("only nodes of this cluster can join")),
+            PeerRole::Unauthenticated => Err(forbidden("only nodes of this cluster can join")),
         }
     }
 
@@ -465,7 +465,7 @@ mod tests {
             token: "spot".to_owned(),
             nodes: Vec::new(),
             labels: BTreeMap::new(),
-            ends: None,
+            expires_at: None,
         };
         let both_secrets = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
         for text in [old, new] {

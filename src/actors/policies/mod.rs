@@ -19,7 +19,7 @@ use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
 use super::replica::{Objects, Replica, StateUpdate};
 use super::services::nodes_on_same_machine;
 use crate::env::data_plane::{DataPlane, PodPolicies};
-use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::ObjectKey;
 
 /// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane last received.

@@ -118,7 +118,7 @@ impl Channel {
             secrets,
             compared_at: Instant::now(),
             outbox: None,
-            peer_role: PeerRole::Stranger,
+            peer_role: PeerRole::Unauthenticated,
             queued: Vec::new(),
             in_flight: BTreeMap::new(),
             cleanup_threshold: CLEANUP_CALLS_MIN,

@@ -23,7 +23,8 @@ pub struct Commit {
     pub time_ms: i64,
     /// Set if the transactions were also sent to an earlier leader, which may have committed them. The value is the
     /// revision of the state on which they were planned.
-    pub asked_before: Option<Revision>,
+    #[serde(rename = "asked_before")]
+    pub retry_planned_at: Option<Revision>,
     /// The transactions. Each transaction succeeds or fails independently of the others.
     pub transactions: Vec<(ProposalId, Transaction)>,
 }

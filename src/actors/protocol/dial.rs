@@ -84,7 +84,7 @@ pub(crate) async fn dial_node(
         PeerRole::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
             Ok((connection, peer_role))
         }
-        PeerRole::Stranger => Err(io_error("no node of this cluster answers there")),
+        PeerRole::Unauthenticated => Err(io_error("no node of this cluster answers there")),
         _ => Err(DialError::OtherNode),
     }
 }

@@ -7,30 +7,34 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of bytes of a blob in one answer.
 pub const BLOB_CHUNK_BYTES: u64 = 256 << 10;
 
-/// A request to a node that has the cluster's secret. For all requests except `Read`, that node must also have a replica
-/// of the cluster's state.
+/// A request to a node that has the cluster's secret. For all requests except `ReadBlob`, that node must also have a
+/// replica of the cluster's state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ImageCall {
     /// Stores which image a name such as `app:1` refers to.
-    Name(PushedImage),
+    #[serde(rename = "Name")]
+    Tag(PushedImage),
     /// Returns the digest of the manifest that a name such as `app:1` refers to.
     Resolve(String),
     /// Returns the nodes that may have this blob.
     Locate(Digest),
     /// Returns a chunk of this blob from the receiving node's disk, starting at this offset.
-    Read(Digest, u64),
+    #[serde(rename = "Read")]
+    ReadBlob(Digest, u64),
 }
 
 /// The answer to an [`ImageCall`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ImageAnswer {
-    /// The answer to `Name` and `Resolve`: the digest of the manifest.
-    Named(Digest),
+    /// The answer to `Tag` and `Resolve`: the digest of the manifest.
+    #[serde(rename = "Named")]
+    ManifestDigest(Digest),
     /// The answer to `Locate`: the addresses of nodes that may have the blob, the most likely node first. Empty if the
     /// blob is not part of any image.
     Holders(Vec<String>),
-    /// The answer to `Read`: the size of the whole blob, and the requested chunk.
-    Piece(u64, Bytes),
+    /// The answer to `ReadBlob`: the size of the whole blob, and the requested chunk.
+    #[serde(rename = "Piece")]
+    Chunk(u64, Bytes),
 }
 
 /// An image that was pushed. It is stored as the `data` of a ConfigMap, so all fields are strings.

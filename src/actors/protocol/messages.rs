@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::resource::cache::usage::ClusterUsage;
-use crate::resource::outside::Question;
+use crate::resource::external_calls::Question;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
@@ -149,8 +149,8 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Box<SnapshotStatus>>,
     /// How full the state is, if the members have a quota.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub room: Option<Box<StateQuotaStatus>>,
+    #[serde(rename = "room", default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Box<StateQuotaStatus>>,
     /// Every member, by name.
     pub members: Vec<MemberStatus>,
 }
@@ -164,7 +164,8 @@ pub struct StateQuotaStatus {
     /// Memory that the state may take, in bytes.
     pub quota_bytes: u64,
     /// The name of the member with the smallest quota. That quota applies to the whole cluster.
-    pub smallest: String,
+    #[serde(rename = "smallest")]
+    pub limiting_node: String,
 }
 
 impl StateQuotaStatus {
@@ -291,7 +292,8 @@ pub struct RecoveryMember {
     /// `voter` or `standby`.
     pub role: String,
     /// Why the member counts as dead; "" for a survivor.
-    pub dead: String,
+    #[serde(rename = "dead")]
+    pub dead_reason: String,
     /// Last term of a survivor's log.
     pub last_term: u64,
     /// Last index of a survivor's log.

@@ -38,7 +38,8 @@ pub struct AssignPods {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireMap {
     /// The object's kind and key.
-    pub read: ReadTarget,
+    #[serde(rename = "read")]
+    pub target: ReadTarget,
     /// The object as JSON; `None` if it is gone, or if no pod on the node reads it any more.
     pub object: Option<Bytes>,
 }
@@ -50,7 +51,7 @@ impl WireMap {
     /// The size in a frame, in bytes. The name is counted too, because tens of thousands of objects may be deleted at
     /// once, and their entries contain only names.
     pub fn bytes(&self) -> usize {
-        let key = self.read.key();
+        let key = self.target.key();
         let object = self.object.as_ref().map_or(0, Bytes::len);
         MAP_OVERHEAD_BYTES + key.namespace.len() + key.name.len() + object
     }
@@ -64,11 +65,11 @@ pub struct WireAssignment {
     /// The Pod as JSON, including its UID and status.
     pub pod: Bytes,
     /// True if it is certain that no other node has ever run this pod.
-    #[serde(default)]
-    pub fresh: bool,
+    #[serde(rename = "fresh", default)]
+    pub never_ran: bool,
     /// A signature with which a worker can prove to later leaders that it was assigned this pod. Empty for members.
-    #[serde(default)]
-    pub seal: Bytes,
+    #[serde(rename = "seal", default)]
+    pub signature: Bytes,
 }
 
 /// Allows this node to run unique pods (pods that must never run on two machines at once) for a limited time. The lease
@@ -128,11 +129,11 @@ pub struct PodReport {
 /// Sent to the node's session with the leader: write Events about these pods.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[rtype(result = "()")]
-pub struct PodNotes(pub Vec<PodNote>);
+pub struct WritePodEvents(pub Vec<PodEvent>);
 
 /// An Event that reports something that the pod's status does not show, such as a failed probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PodNote {
+pub struct PodEvent {
     /// Namespace.
     pub namespace: String,
     /// Name.
@@ -156,9 +157,9 @@ pub struct HeldPod {
     pub pod: Bytes,
     /// `PodStatus` as it was last reported.
     pub status: Bytes,
-    /// The signature that came with the assignment; see [`WireAssignment::seal`].
-    #[serde(default)]
-    pub seal: Bytes,
+    /// The signature that came with the assignment; see [`WireAssignment::signature`].
+    #[serde(rename = "seal", default)]
+    pub signature: Bytes,
 }
 
 /// Sets up the pods' address range, and then describes this node for its Node object and for metrics.

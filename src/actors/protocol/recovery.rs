@@ -46,13 +46,13 @@ pub enum PromiseRefused {
     OtherPeer,
     /// The peer is already in the requested epoch, or in a later epoch.
     #[error("it belongs to epoch {0} already")]
-    Begun(u64),
+    AlreadyBegun(u64),
     /// The peer promised the requested epoch to another winner, or it promised a later epoch.
     #[error("it promised epoch {} to {}", .0.epoch, .0.winner)]
     Promised(Promise),
     /// The peer is still in contact with a leader.
     #[error("it hears a leader")]
-    LeaderLives,
+    LeaderAlive,
 }
 
 /// Begin the epoch that every survivor has promised to this peer.

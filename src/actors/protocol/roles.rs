@@ -13,7 +13,7 @@ use crate::raft::{Configuration, Position, RaftSummary};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// Any unauthenticated client that can reach the port.
-    Stranger,
+    Unauthenticated,
     /// A node that joined with a token. An attacker may control it.
     Worker,
     /// A node with the cluster's secret.
@@ -25,7 +25,7 @@ impl From<&PeerRole> for Role {
         match peer_role {
             PeerRole::Member => Self::Member,
             PeerRole::Worker(_) => Self::Worker,
-            PeerRole::Stranger => Self::Stranger,
+            PeerRole::Unauthenticated => Self::Unauthenticated,
         }
     }
 }
@@ -35,11 +35,11 @@ impl FromDialler {
     pub fn required_role(&self) -> Role {
         match self {
             Self::Call { call, .. } => call.required_role(),
-            Self::Follow => Role::Worker,
+            Self::WatchState => Role::Worker,
             Self::Raft(_)
-            | Self::Link(_)
+            | Self::Session(_)
             | Self::ReadLog(_)
-            | Self::LogTaken(_)
+            | Self::LogAck(_)
             | Self::Stream(_) => Role::Member,
         }
     }
@@ -49,22 +49,22 @@ impl Call {
     /// The role that is required to send this call.
     pub fn required_role(&self) -> Role {
         match self {
-            Self::GetCertificate(_) => Role::Stranger,
-            Self::Who
+            Self::GetCertificate(_) => Role::Unauthenticated,
+            Self::GetIdentity
             | Self::Join { .. }
             | Self::GetTokens(_)
             | Self::GetPodCertificate(_)
-            | Self::Image(ImageCall::Resolve(_) | ImageCall::Locate(_) | ImageCall::Read(..)) => {
+            | Self::Image(ImageCall::Resolve(_) | ImageCall::Locate(_) | ImageCall::ReadBlob(..)) => {
                 Role::Worker
             }
-            Self::Form { .. }
+            Self::Bootstrap { .. }
             | Self::Commit(_)
-            | Self::Image(ImageCall::Name(_))
-            | Self::Describe
-            | Self::Measure
+            | Self::Image(ImageCall::Tag(_))
+            | Self::GetClusterStatus
+            | Self::GetUsage
             | Self::GetRecoveryReport
             | Self::Promise(_)
-            | Self::Begin(_) => Role::Member,
+            | Self::BeginEpoch(_) => Role::Member,
         }
     }
 
@@ -73,8 +73,8 @@ impl Call {
     pub fn may_be_sent_to(&self, node: &PeerRole) -> bool {
         match node {
             PeerRole::Member => true,
-            PeerRole::Worker(_) => matches!(self, Self::Who | Self::GetRecoveryReport),
-            PeerRole::Stranger => false,
+            PeerRole::Worker(_) => matches!(self, Self::GetIdentity | Self::GetRecoveryReport),
+            PeerRole::Unauthenticated => false,
         }
     }
 }
@@ -87,33 +87,35 @@ impl Answer {
         let node = match sender {
             PeerRole::Member => return Some(self),
             PeerRole::Worker(worker) => &worker.node,
-            PeerRole::Stranger => return None,
+            PeerRole::Unauthenticated => return None,
         };
         match self {
-            Self::Who(reported) if reported.contact.name == *node => Some(Self::Who(Identity {
-                contact: Contact {
-                    may_vote: false,
-                    state_quota: 0,
-                    ..reported.contact
-                },
-                cluster: None,
-                leader: None,
-                members: Vec::new(),
-                called: false,
-                bootstraps: false,
-                apis: Vec::new(),
-                replicas: Vec::new(),
-                ..reported
-            })),
-            Self::Testified(mut reported) if reported.process.name == *node => {
+            Self::Identity(reported) if reported.contact.name == *node => {
+                Some(Self::Identity(Identity {
+                    contact: Contact {
+                        may_vote: false,
+                        state_quota: 0,
+                        ..reported.contact
+                    },
+                    cluster: None,
+                    leader: None,
+                    members: Vec::new(),
+                    contacted_by_leader: false,
+                    is_bootstrapping: false,
+                    api_addresses: Vec::new(),
+                    peer_addresses: Vec::new(),
+                    ..reported
+                }))
+            }
+            Self::RecoveryReport(mut reported) if reported.process.name == *node => {
                 let summary_with_leader = reported.summary.filter(|summary| summary.hears_leader);
                 reported.summary = summary_with_leader.map(|summary| RaftSummary {
                     position: Position::default(),
                     configuration: Configuration::default(),
                     ..summary
                 });
-                reported.recovers = false;
-                Some(Self::Testified(reported))
+                reported.is_coordinating = false;
+                Some(Self::RecoveryReport(reported))
             }
             _ => None,
         }

@@ -71,7 +71,8 @@ pub enum ToPod {
     /// The terminal's size has changed.
     Size(TerminalSize),
     /// The client has read this many output chunks, so the pod's side may send that many more.
-    Taken(usize),
+    #[serde(rename = "Taken")]
+    OutputAck(usize),
 }
 
 /// Frames from the pod's side.
@@ -89,5 +90,6 @@ pub enum FromPod {
     /// A chunk of output, or the end of the output.
     Output(ExecOutput),
     /// The pod has read this many input chunks, so the client's side may send that many more.
-    Taken(usize),
+    #[serde(rename = "Taken")]
+    InputAck(usize),
 }

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::commit::{Commit, ProposeError};
 use super::images::{ImageAnswer, ImageCall};
 use super::messages::{ClusterStatus, OpenLog};
-use super::node_messages::{HeldPod, NodeDescription, PodNote, PodReport, WireAssignment, WireMap};
+use super::node_messages::{
+    HeldPod, NodeDescription, PodEvent, PodReport, WireAssignment, WireMap,
+};
 use super::recovery::{BeginEpoch, MakePromise};
 use super::streams::{FromPod, ToPod};
 use super::workers::{
@@ -47,8 +49,8 @@ pub struct Contact {
     /// The labels that the operator gave to the node.
     pub labels: BTreeMap<String, String>,
     /// The node understands [`Call::Commit`]. Earlier versions do not send this field.
-    #[serde(default)]
-    pub takes_commits: bool,
+    #[serde(rename = "takesCommits", default)]
+    pub supports_commit: bool,
     /// The node understands the Raft message `Idle`. Earlier versions do not send this field.
     #[serde(default)]
     pub supports_idle: bool,
@@ -103,15 +105,18 @@ pub enum FromDialler {
         call: Call,
     },
     /// A message in the leader's session with a node. Each session has its own connection.
-    Link(ToNode),
+    #[serde(rename = "Link")]
+    Session(ToNode),
     /// Stream a log, on a connection of its own.
     ReadLog(OpenLog),
     /// The reader has read this many chunks of the log, so the other side may send that many more.
-    LogTaken(usize),
+    #[serde(rename = "LogTaken")]
+    LogAck(usize),
     /// Connect to a command, container or port in a pod, on a connection of its own.
     Stream(ToPod),
     /// Subscribe to the objects that a node without a replica needs, and to their changes. Uses its own connection.
-    Follow,
+    #[serde(rename = "Follow")]
+    WatchState,
 }
 
 /// Frames from the side that listens.
@@ -125,7 +130,8 @@ pub enum FromListener {
         answer: Result<Answer, Status>,
     },
     /// A node's message in its session with the leader.
-    Link(ToLeader),
+    #[serde(rename = "Link")]
+    Session(ToLeader),
     /// A chunk of a log. An empty chunk signals that the log is open. The last chunk is followed by
     /// [`FromListener::LogEnded`], and then the connection is closed.
     Log(Bytes),
@@ -133,18 +139,21 @@ pub enum FromListener {
     LogEnded(Option<Status>),
     /// A frame from the command, container or port in the pod.
     Stream(FromPod),
-    /// The response to [`FromDialler::Follow`].
-    News(StateUpdatePart),
+    /// The response to [`FromDialler::WatchState`].
+    #[serde(rename = "News")]
+    StateUpdate(StateUpdatePart),
 }
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Call {
     /// Get the node's [`Identity`].
-    Who,
+    #[serde(rename = "Who")]
+    GetIdentity,
     /// Become a member of this new cluster. The node that bootstraps the cluster sends this call, after every seed node
     /// has answered that it is in no cluster.
-    Form {
+    #[serde(rename = "Form")]
+    Bootstrap {
         /// The new cluster.
         cluster: ClusterId,
         /// Its first configuration.
@@ -158,8 +167,8 @@ pub enum Call {
         contact: Contact,
         /// True if this process was admitted before. In that case, it must not take its node name back from a later
         /// process.
-        #[serde(default)]
-        again: bool,
+        #[serde(rename = "again", default)]
+        is_rejoin: bool,
         /// Whether the receiver may forward the call. False after one forwarding, so that two nodes with outdated
         /// information about the leader cannot send the call back and forth.
         forward: bool,
@@ -167,15 +176,18 @@ pub enum Call {
     /// Commit transactions that the sender has planned (leader only).
     Commit(Box<Commit>),
     /// Describe the cluster (leader only).
-    Describe,
+    #[serde(rename = "Describe")]
+    GetClusterStatus,
     /// Get the current resource usage of all nodes and pods (leader only).
-    Measure,
+    #[serde(rename = "Measure")]
+    GetUsage,
     /// Get the node's identity and Raft state, to plan a recovery.
     GetRecoveryReport,
     /// Promise to take no further part in the current epoch.
     Promise(MakePromise),
     /// Begin the epoch that was promised to the receiving node.
-    Begin(BeginEpoch),
+    #[serde(rename = "Begin")]
+    BeginEpoch(BeginEpoch),
     /// Give a worker a certificate for its token.
     GetCertificate(Box<CertificateRequest>),
     /// Create the tokens for one of the sender's pods.
@@ -189,24 +201,30 @@ pub enum Call {
 /// The answer to a [`Call`]. "To `X`" in a variant's documentation means that the variant answers the call `X`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Answer {
-    /// To `Who`.
-    Who(Identity),
-    /// To `Form`: the node belongs to that cluster now.
-    Formed,
+    /// To `GetIdentity`.
+    #[serde(rename = "Who")]
+    Identity(Identity),
+    /// To `Bootstrap`: the node belongs to that cluster now.
+    #[serde(rename = "Formed")]
+    Bootstrapped,
     /// To `Join`: the cluster that the incarnation joins.
     Joined(ClusterId),
     /// To `Commit`: the outcome of each transaction, in order.
     Committed(Vec<Result<Outcome, ProposeError>>),
-    /// To `Describe`.
-    Described(ClusterStatus),
-    /// To `Measure`: the resource usage, by node name.
-    Measured(Vec<(String, NodeUsage)>),
+    /// To `GetClusterStatus`.
+    #[serde(rename = "Described")]
+    ClusterStatus(ClusterStatus),
+    /// To `GetUsage`: the resource usage, by node name.
+    #[serde(rename = "Measured")]
+    Usage(Vec<(String, NodeUsage)>),
     /// To `GetRecoveryReport`.
-    Testified(RecoveryReport),
+    #[serde(rename = "Testified")]
+    RecoveryReport(RecoveryReport),
     /// To `Promise`: the end of the node's log. After the promise, the log no longer changes.
     Promised(Position),
-    /// To `Begin`: the epoch's first revision.
-    Begun(Revision),
+    /// To `BeginEpoch`: the epoch's first revision.
+    #[serde(rename = "Begun")]
+    EpochBegun(Revision),
     /// To `GetCertificate`.
     Certificate(IssuedCertificate),
     /// To `GetTokens`: the pod's tokens, by token name.
@@ -234,17 +252,18 @@ pub struct Identity {
     pub members: Vec<PeerId>,
     /// True if the node is in no cluster, but a leader tried to reach an earlier process of the same node. This proves
     /// that the earlier process's cluster still exists.
-    #[serde(default)]
-    pub called: bool,
+    #[serde(rename = "called", default)]
+    pub contacted_by_leader: bool,
     /// True if the node is in no cluster yet, but it has claimed or proposed a new cluster, and may start that cluster
     /// at any time.
-    #[serde(default)]
-    pub bootstraps: bool,
+    #[serde(rename = "bootstraps", default)]
+    pub is_bootstrapping: bool,
     /// API addresses of the cluster's members, for nodes that hold no replica.
-    pub apis: Vec<String>,
+    #[serde(rename = "apis")]
+    pub api_addresses: Vec<String>,
     /// Peer addresses of the cluster's members.
-    #[serde(default)]
-    pub replicas: Vec<String>,
+    #[serde(rename = "replicas", default)]
+    pub peer_addresses: Vec<String>,
 }
 
 /// Messages from the leader to a node in their session.
@@ -269,7 +288,8 @@ pub enum ToNode {
     /// ConfigMaps and Secrets that the node's pods read. The pods are in the next `Assign` or in an earlier `Assign`.
     Maps(Vec<WireMap>),
     /// Some of the pods for the `upsert` list of the next `Assign`. Used when the whole list does not fit into one frame.
-    Part(Vec<WireAssignment>),
+    #[serde(rename = "Part")]
+    AssignPart(Vec<WireAssignment>),
     /// Pods that this node must run.
     Assign {
         /// True if `upsert` is the full set, so that the node must remove all other pods.
@@ -298,7 +318,8 @@ pub enum ToLeader {
     /// The pods that the node still has from a leader of an earlier epoch. The node sends them to a leader of a later
     /// epoch, before `Opened`. The new leader's store may lack these pods, and the leader must know about them before it
     /// assigns pods.
-    Holds(Vec<HeldPod>),
+    #[serde(rename = "Holds")]
+    HeldPods(Vec<HeldPod>),
     /// The session is open. Contains the node's description.
     Opened(NodeDescription),
     /// The session is refused, for this reason.
@@ -308,7 +329,9 @@ pub enum ToLeader {
     /// Answer to `Poll`.
     Alive(NodeDescription),
     /// The node's machine will be taken away in this many milliseconds; `None` withdraws the announcement.
-    Evicting(Option<u64>),
+    #[serde(rename = "Evicting")]
+    TerminationNotice(Option<u64>),
     /// Events to write about the node's pods.
-    Notes(Vec<PodNote>),
+    #[serde(rename = "Notes")]
+    PodEvents(Vec<PodEvent>),
 }

@@ -11,7 +11,8 @@ pub struct CertificateRequest {
     /// The worker's join token.
     pub token: String,
     /// The identity that the worker requests.
-    pub wish: JoinRequest,
+    #[serde(rename = "wish")]
+    pub join_request: JoinRequest,
     /// The worker's public key, in SEC 1 encoding. The certificate can only be used with the matching private key.
     pub public_key: Bytes,
 }
@@ -55,9 +56,11 @@ pub struct PodCertificateCall {
 pub struct StateUpdatePart {
     /// True for the first part of an update that contains the whole state. Any object that is missing from that update
     /// was deleted.
-    pub begins: bool,
+    #[serde(rename = "begins")]
+    pub begins_full_state: bool,
     /// Keys of the store with their values. The value is `None` if the key was deleted.
     pub changes: Vec<(String, Option<Bytes>)>,
     /// True for the last part of an update.
-    pub ends: bool,
+    #[serde(rename = "ends")]
+    pub is_last: bool,
 }

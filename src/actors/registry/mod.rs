@@ -6,7 +6,7 @@
 //! to their clients without storing the blobs. A worker cannot push and is never asked for blobs, because an attacker
 //! may control a worker.
 
-pub mod desk;
+pub mod image_service;
 mod upkeep;
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use kagero_images::{Blobs, Digest, referenced_digests};
 use rand::RngCore;
 use tokio::time::Instant;
 
-use self::desk::ImageService;
+use self::image_service::ImageService;
 use super::membership::joiner::apis::FindReplicas;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::errors::{no_leader, stopping};
@@ -70,7 +70,7 @@ impl Registry {
     /// The digest of the manifest that a name such as `app:1` stands for.
     pub async fn resolve(&self, name: String) -> Result<Digest, Status> {
         match self.ask_member(ImageCall::Resolve(name)).await? {
-            ImageAnswer::Named(digest) => Ok(digest),
+            ImageAnswer::ManifestDigest(digest) => Ok(digest),
             _ => Err(wrong_answer()),
         }
     }
@@ -205,7 +205,7 @@ impl Registry {
             blobs: lines.join("\n"),
             node: self.node.clone(),
         };
-        self.ask_member(ImageCall::Name(pushed)).await?;
+        self.ask_member(ImageCall::Tag(pushed)).await?;
         self.await_copies(&image, &blobs).await
     }
 
@@ -231,10 +231,10 @@ impl Registry {
         let (registry, digest) = (Rc::clone(self), digest.clone());
         let read = move |offset| {
             let (registry, holder) = (Rc::clone(&registry), holder.clone());
-            let call = ImageCall::Read(digest.clone(), offset);
+            let call = ImageCall::ReadBlob(digest.clone(), offset);
             async move {
                 match registry.ask(holder, call).await? {
-                    ImageAnswer::Piece(size, chunk) => Ok((size, chunk)),
+                    ImageAnswer::Chunk(size, chunk) => Ok((size, chunk)),
                     _ => Err(wrong_answer()),
                 }
             }

@@ -9,7 +9,7 @@ use futures::future::select_ok;
 use kagero_images::Digest;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::desk::{IMAGE_KEY_PREFIX, decode_image};
+use super::image_service::{IMAGE_KEY_PREFIX, decode_image};
 use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
 use crate::actors::membership::joiner::apis::FindReplicas;
 use crate::actors::protocol::images::ImageCall;
@@ -79,7 +79,8 @@ impl Registry {
             None => self.replicas.send(FindReplicas).await.unwrap_or_default(),
         };
         // Read at the end of the blob. This shows that the blob exists, without transferring any content.
-        let ask = |address| Box::pin(self.ask(Some(address), ImageCall::Read(blob.clone(), size)));
+        let ask =
+            |address| Box::pin(self.ask(Some(address), ImageCall::ReadBlob(blob.clone(), size)));
         if addresses.is_empty() {
             return Err("this node knows no voter's address".to_owned());
         }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::env::crowd::ConnectionLimiter;
+use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::ObjectKey;
 

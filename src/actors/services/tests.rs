@@ -111,8 +111,10 @@ fn manual_slice(addresses: &[&str], ports: &[(&str, u16)]) -> Slice {
 }
 
 /// A Service port reaches the endpoints of all slices, each at the port number that its own slice lists.
+///
+/// Conformance: `endpointslice-many-ips`, `endpointslice-many-ports`.
 #[test]
-fn endpointslice_many_ips_and_endpointslice_many_ports() {
+fn a_service_port_reaches_the_endpoints_of_all_slices() {
     let plain = service(json!({}));
     let slices = [
         manual_slice(&["10.42.1.2"], &[("http", 8080)]),
@@ -162,8 +164,10 @@ fn a_service_with_many_ports_gets_fewer_endpoints_per_port() {
 }
 
 /// A Service may use the same port number for TCP and for UDP. Each protocol has its own binding.
+///
+/// Conformance: `service-tcp-udp-same-port`.
 #[test]
-fn service_tcp_udp_same_port() {
+fn tcp_and_udp_can_share_a_port_number() {
     let (tcp, udp) = (
         json!({"name": "t", "port": 80}),
         json!({"name": "u", "port": 80, "protocol": "UDP"}),

@@ -22,7 +22,7 @@ use crate::env::data_plane::NoDataPlane;
 use crate::env::entropy::Entropy;
 use crate::env::machine::NoMachine;
 use crate::env::probe::NetworkProber;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::node::{self, Node, Options};
 
 /// How long a test waits for an expected result, in simulated time.
@@ -54,7 +54,7 @@ pub(crate) fn contact(number: u16) -> Contact {
         boot_id: options.boot_id,
         may_vote: options.may_vote,
         labels: options.labels,
-        takes_commits: true,
+        supports_commit: true,
         supports_idle: true,
         state_quota: options.state_quota,
         pod_cidr: Some(options.pod_cidr),

@@ -4,7 +4,7 @@ use crate::actors::protocol::dial::greet;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::actors::testing::network::TestNet;
 
-/// Listens at the peer address of `identity`, and answers every `Call::Who` with `identity`.
+/// Listens at the peer address of `identity`, and answers every `Call::GetIdentity` with `identity`.
 pub(crate) fn serve_identity(net: &TestNet, identity: Identity) {
     let network = net.network();
     tokio::task::spawn_local(async move {
@@ -18,12 +18,12 @@ pub(crate) fn serve_identity(net: &TestNet, identity: Identity) {
                 while let Some(Ok(frame)) = connection.inbox.next().await {
                     let FromDialler::Call {
                         id,
-                        call: Call::Who,
+                        call: Call::GetIdentity,
                     } = frame
                     else {
                         panic!("{frame:?}");
                     };
-                    let answer = Ok(Answer::Who(identity.clone()));
+                    let answer = Ok(Answer::Identity(identity.clone()));
                     let answer = FromListener::Answer { id, answer };
                     connection.outbox.send_when_ready(&answer).await.unwrap();
                 }

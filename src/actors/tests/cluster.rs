@@ -227,14 +227,14 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
     let cluster = ClusterId { id: 7, epoch: 0 };
     let form = RpcRequest {
         address: contact(2).address,
-        call: Call::Form {
+        call: Call::Bootstrap {
             cluster,
             configuration,
         },
         deadline: Instant::now() + Duration::from_secs(1),
     };
     let answer = RpcClient::new(net.network()).start().send(form).await;
-    assert!(matches!(answer, Ok(Ok(Answer::Formed))));
+    assert!(matches!(answer, Ok(Ok(Answer::Bootstrapped))));
 
     eventually("a leader", || n2.leads() || n3.leads()).await;
     let n1 = Host::start(&net, options(1), 1).await;

@@ -268,7 +268,7 @@ async fn open_session(net: &TestNet, n1: &Host) -> (Connection, ClusterId) {
     let network = net.network();
     let dialled = dial(network.as_ref(), &peer_address(1), None).await;
     let connection = dialled.unwrap();
-    connection.0.send(&FromDialler::Link(open)).unwrap();
+    connection.0.send(&FromDialler::Session(open)).unwrap();
     (connection, cluster)
 }
 
@@ -289,7 +289,7 @@ async fn a_node_with_a_leader_session_refuses_recovery() {
     let n1 = start_lone_survivor(&net).await;
     let (client, dead) = (n1.client(&net), json!({"dead": ["n2", "n3"]}));
     let ((leader, _answers), cluster) = open_session(&net, &n1).await;
-    let send = |message: ToNode| leader.send(&FromDialler::Link(message)).unwrap();
+    let send = |message: ToNode| leader.send(&FromDialler::Session(message)).unwrap();
     for _ in 0..5 {
         let error = recover(&client, dead.clone()).await.unwrap_err();
         assert!(error.to_string().contains("hears a leader"), "{error}");
@@ -328,7 +328,7 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
         if opens_new_session {
             new_session = Some(open_session(&net, &n1).await);
         } else {
-            leader.send(&FromDialler::Link(ToNode::Poll)).unwrap();
+            leader.send(&FromDialler::Session(ToNode::Poll)).unwrap();
         }
         eventually("n1 exits", || n1.node.exit_reason.borrow().is_some()).await;
         let reason = n1.node.exit_reason.borrow().clone().unwrap();
@@ -337,7 +337,7 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
     }
 }
 
-/// The coordinator's `Begin` call may arrive long after the promises, when the node has a leader again.
+/// The coordinator's `BeginEpoch` call may arrive long after the promises, when the node has a leader again.
 #[actix::test]
 async fn no_epoch_begins_on_a_node_that_has_a_leader() {
     tokio::time::pause();
@@ -345,7 +345,7 @@ async fn no_epoch_begins_on_a_node_that_has_a_leader() {
     let n1 = start_lone_survivor(&net).await;
     let (_leader, cluster) = open_session(&net, &n1).await;
     sleep(Duration::from_secs(1)).await;
-    let begin = Call::Begin(BeginEpoch {
+    let begin = Call::BeginEpoch(BeginEpoch {
         cluster: ClusterId {
             epoch: 1,
             ..cluster
@@ -375,7 +375,7 @@ async fn a_non_voter_reports_that_it_has_a_session_with_a_leader() {
     retry_until_ok("n4 reports a leader", async || {
         let report = ask(&net, 4, Call::GetRecoveryReport).await;
         let summary = match &report {
-            Some(Answer::Testified(n4)) => n4.summary.as_ref(),
+            Some(Answer::RecoveryReport(n4)) => n4.summary.as_ref(),
             _ => None,
         };
         let hears_leader = summary.is_some_and(|summary| summary.hears_leader);
@@ -384,7 +384,7 @@ async fn a_non_voter_reports_that_it_has_a_session_with_a_leader() {
     .await;
 }
 
-/// Starts a fake survivor that answers `Promise` after `promise_seconds`, and `Begin` after `begin_seconds`.
+/// Starts a fake survivor that answers `Promise` after `promise_seconds`, and `BeginEpoch` after `begin_seconds`.
 async fn start_slow_winner(
     net: &TestNet,
     report: RecoveryReport,
@@ -400,10 +400,10 @@ async fn start_slow_winner(
                 while let Some(Ok(FromDialler::Call { id, call })) = connection.inbox.next().await {
                     let position = report.summary.as_ref().unwrap().position;
                     let (answer, delay) = match call {
-                        Call::GetRecoveryReport => (Answer::Testified(report.clone()), 0),
+                        Call::GetRecoveryReport => (Answer::RecoveryReport(report.clone()), 0),
                         Call::Promise(_) => (Answer::Promised(position), promise_seconds),
-                        Call::Begin(begin) => {
-                            (Answer::Begun(begin.cluster.epoch << 40), begin_seconds)
+                        Call::BeginEpoch(begin) => {
+                            (Answer::EpochBegun(begin.cluster.epoch << 40), begin_seconds)
                         }
                         _ => continue,
                     };
@@ -421,7 +421,7 @@ async fn start_slow_winner(
 #[actix::test]
 async fn a_recovery_waits_for_a_slow_winner_and_reports_a_timeout() {
     tokio::time::pause();
-    // Each case has the winner's two delays in seconds (for `Promise` and for `Begin`), and the expected error.
+    // Each case has the winner's two delays in seconds (for `Promise` and for `BeginEpoch`), and the expected error.
     let cases = [
         ((3, 3), None),
         ((14, 14), None),
@@ -431,7 +431,7 @@ async fn a_recovery_waits_for_a_slow_winner_and_reports_a_timeout() {
     for (delay, expected_error) in cases {
         let net = TestNet::default();
         let mut hosts = start_three(&net).await;
-        let Some(Answer::Testified(mut report)) = ask(&net, 2, Call::GetRecoveryReport).await
+        let Some(Answer::RecoveryReport(mut report)) = ask(&net, 2, Call::GetRecoveryReport).await
         else {
             panic!("n2 sent no recovery report");
         };

@@ -44,7 +44,7 @@ fn token_scope() -> TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["n4".to_owned()],
         labels: BTreeMap::from([("pool".to_owned(), "spot".to_owned())]),
-        ends: None,
+        expires_at: None,
     }
 }
 
@@ -157,7 +157,7 @@ fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
     let certificate = |node: &str| {
         Call::GetCertificate(Box::new(CertificateRequest {
             token: "none".to_owned(),
-            wish: JoinRequest {
+            join_request: JoinRequest {
                 node: node.to_owned(),
                 labels: BTreeMap::new(),
             },
@@ -167,7 +167,7 @@ fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
     let join = |number: u16| Call::Join {
         id: PeerId(9),
         contact: contact(number),
-        again: false,
+        is_rejoin: false,
         forward: true,
     };
     let promise = Promise {
@@ -188,7 +188,7 @@ fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
     let commit = Commit {
         term: 1,
         time_ms: 0,
-        asked_before: None,
+        retry_planned_at: None,
         transactions: Vec::new(),
     };
     let image = PushedImage {
@@ -198,14 +198,14 @@ fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
         node: "n4".to_owned(),
     };
     vec![
-        (Call::Who, 0),
+        (Call::GetIdentity, 0),
         (certificate("n4"), 0),
         (certificate("n1"), 403),
         (join(1), 403),
         (pod_certificate_call(foreign_pod.clone()), 404),
         (Call::GetTokens(foreign_pod), 404),
         (
-            Call::Form {
+            Call::Bootstrap {
                 cluster,
                 configuration: Configuration::default(),
             },
@@ -213,12 +213,12 @@ fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
         ),
         (Call::Commit(Box::new(commit)), 403),
         (Call::Image(ImageCall::Resolve("app:1".to_owned())), 404),
-        (Call::Image(ImageCall::Name(image)), 403),
-        (Call::Describe, 403),
-        (Call::Measure, 403),
+        (Call::Image(ImageCall::Tag(image)), 403),
+        (Call::GetClusterStatus, 403),
+        (Call::GetUsage, 403),
         (Call::GetRecoveryReport, 403),
         (Call::Promise(make_promise), 403),
-        (Call::Begin(begin), 403),
+        (Call::BeginEpoch(begin), 403),
     ]
 }
 
@@ -241,11 +241,11 @@ fn frames() -> Vec<(FromDialler, bool)> {
     };
     vec![
         (FromDialler::Raft(Vec::new()), false),
-        (FromDialler::Link(open), false),
+        (FromDialler::Session(open), false),
         (FromDialler::ReadLog(log), false),
-        (FromDialler::LogTaken(1), false),
+        (FromDialler::LogAck(1), false),
         (FromDialler::Stream(ToPod::InputEnded), false),
-        (FromDialler::Follow, true),
+        (FromDialler::WatchState, true),
     ]
 }
 
@@ -285,8 +285,8 @@ async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
         let answer = ask(&*attacker, call.clone()).await;
         let code = answer.as_ref().map_or_else(|status| status.code, |_| 0);
         assert_eq!(code, expected, "{call:?}: {answer:?}");
-        let stranger = net.network_as(PeerRole::Stranger, &secret());
-        let answer = ask(&*stranger, call.clone()).await;
+        let unauthenticated = net.network_as(PeerRole::Unauthenticated, &secret());
+        let answer = ask(&*unauthenticated, call.clone()).await;
         assert_eq!(answer.unwrap_err().code, 403, "{call:?}");
     }
     let frames = frames();
@@ -317,7 +317,7 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     assert_eq!(refused.code, 404, "expected no tokens: {refused:?}");
     let renewal = Call::GetCertificate(Box::new(CertificateRequest {
         token: "none".to_owned(),
-        wish: JoinRequest {
+        join_request: JoinRequest {
             node: "n4".to_owned(),
             labels: BTreeMap::new(),
         },
@@ -369,27 +369,30 @@ async fn revoked_worker_is_cut_off_within_seconds() {
     wait_for_worker_node(&client).await;
     let attacker = net.network_as(worker(), &secret());
     let (outbox, mut inbox) = dial(&*attacker, &peer_address(1), None).await.unwrap();
-    outbox.send(&FromDialler::Follow).unwrap();
+    outbox.send(&FromDialler::WatchState).unwrap();
     assert!(matches!(
         inbox.next().await,
-        Some(Ok(FromListener::News(_)))
+        Some(Ok(FromListener::StateUpdate(_)))
     ));
     let revocation = json!({"metadata": {"name": "kagero-revoked"}, "data": {"tokens": "spot"}});
     let config_maps = "/api/v1/namespaces/kube-system/configmaps";
     retry_until_ok("the revocation", || client.post(config_maps, &revocation)).await;
     let until_closed = async { while let Some(Ok(_)) = inbox.next().await {} };
     timeout(Duration::from_secs(5), until_closed).await.unwrap();
-    assert_eq!(ask(&*attacker, Call::Who).await.unwrap_err().code, 403);
+    assert_eq!(
+        ask(&*attacker, Call::GetIdentity).await.unwrap_err().code,
+        403
+    );
     let renewal = CertificateRequest {
         token: JoinTokenIssuer::new(&secret()).sign(&token_scope()),
-        wish: JoinRequest {
+        join_request: JoinRequest {
             node: "n4".to_owned(),
             labels: BTreeMap::new(),
         },
         public_key: WorkerKey::new([1; 32]).public.into(),
     };
-    let stranger = net.network_as(PeerRole::Stranger, &secret());
-    let refused = ask(&*stranger, Call::GetCertificate(Box::new(renewal))).await;
+    let unauthenticated = net.network_as(PeerRole::Unauthenticated, &secret());
+    let refused = ask(&*unauthenticated, Call::GetCertificate(Box::new(renewal))).await;
     assert!(refused.unwrap_err().message.contains("was revoked"));
 }
 
@@ -398,8 +401,10 @@ async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
     tokio::time::pause();
     let net = TestNet::default();
     let _hosts = member_and_worker(&net).await;
-    let stranger = net.network_as(PeerRole::Stranger, &secret());
-    let (outbox, mut inbox) = dial(&*stranger, &peer_address(1), None).await.unwrap();
+    let unauthenticated = net.network_as(PeerRole::Unauthenticated, &secret());
+    let (outbox, mut inbox) = dial(&*unauthenticated, &peer_address(1), None)
+        .await
+        .unwrap();
     let call = Call::GetTokens(PodName {
         namespace: "a".repeat(40 << 10),
         name: String::new(),
@@ -448,18 +453,18 @@ fn an_oversized_contact_from_a_worker_is_rejected() {
 fn the_vote_and_quota_that_a_worker_reports_are_ignored() {
     let mut contact = contact(4);
     (contact.may_vote, contact.state_quota) = (true, 1);
-    let answer = Answer::Who(Identity {
+    let answer = Answer::Identity(Identity {
         id: PeerId(4),
         contact,
         cluster: None,
         leader: None,
         members: Vec::new(),
-        called: false,
-        bootstraps: false,
-        apis: Vec::new(),
-        replicas: Vec::new(),
+        contacted_by_leader: false,
+        is_bootstrapping: false,
+        api_addresses: Vec::new(),
+        peer_addresses: Vec::new(),
     });
-    let Some(Answer::Who(identity)) = answer.trusted_part(&worker()) else {
+    let Some(Answer::Identity(identity)) = answer.trusted_part(&worker()) else {
         panic!("the worker's own name must be accepted");
     };
     assert_eq!(
@@ -477,12 +482,12 @@ async fn a_worker_that_sends_an_unrequested_answer_is_disconnected() {
     let client = RpcClient::new(net.network_as(PeerRole::Member, &secret())).start();
     let response = client.send(RpcRequest {
         address,
-        call: Call::Who,
+        call: Call::GetIdentity,
         deadline: Instant::now() + Duration::from_secs(60),
     });
     let unrequested_answer = async {
         let connection = greet(listener.accept().await.unwrap().0).await.unwrap();
-        let answer = Ok(Answer::Formed);
+        let answer = Ok(Answer::Bootstrapped);
         let sent = connection
             .outbox
             .send(&FromListener::Answer { id: 999, answer });

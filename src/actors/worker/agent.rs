@@ -15,7 +15,7 @@ use super::operations::{is_slow, perform_with_timeout};
 use crate::actors::periodic::every;
 use crate::actors::protocol::lease::LEASE_CHECK_INTERVAL_MS;
 use crate::actors::protocol::node_messages::{
-    AssignPods, AssignRefused, PodNotes, PodReport, PodReports,
+    AssignPods, AssignRefused, PodReport, PodReports, WritePodEvents,
 };
 use crate::agent::{
     Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_INTERVAL, NodeInfo, Operation,
@@ -29,7 +29,7 @@ use crate::env::probe::{NetworkProber, Prober};
 use crate::env::runtime::{ContainerRuntime, ListError};
 use crate::env::tcp::Tcp;
 use crate::env::turns::Turns;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 
 /// If a step of the agent leaves work unfinished, the next step follows after this pause. Other tasks on the thread run
 /// during the pause, which is about as long as one step.
@@ -59,21 +59,21 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 mod certificates;
 mod decode;
 mod describe;
+mod fair_queue;
 mod leases;
+mod machine_resources;
 mod policies;
 mod probes;
 mod services;
 mod streams;
-mod supplies;
 mod tokens;
-mod turns;
 
 use decode::DecodedAssignment;
+use fair_queue::FairQueue;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 pub use tokens::TokenIssuer;
 use tokens::Tokens;
-use turns::FairQueue;
 
 /// An operation has ended.
 #[derive(Message)]
@@ -106,7 +106,7 @@ struct Overdue {
 #[rtype(result = "()")]
 struct Listed {
     /// The number of operations that had ended when the listing began.
-    ended_count: u64,
+    ended_operation_count: u64,
     result: Result<Inventory, ListError>,
 }
 
@@ -131,7 +131,7 @@ pub struct NodeAgent {
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     reports: Recipient<PodReports>,
-    notes: Option<Recipient<PodNotes>>,
+    events: Option<Recipient<WritePodEvents>>,
     /// The machine that the agent runs on; `None` in tests.
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
@@ -177,7 +177,7 @@ impl NodeAgent {
             clock,
             entropy,
             reports,
-            notes: None,
+            events: None,
             machine: None,
             queue: FairQueue::default(),
             slow_queue: VecDeque::new(),
@@ -224,12 +224,12 @@ impl NodeAgent {
         Self { cloud, ..self }
     }
 
-    /// Makes the agent probe containers through `prober`, and send the content of pod Events to `notes`.
+    /// Makes the agent probe containers through `prober`, and send the content of pod Events to `events`.
     #[must_use]
-    pub fn with_probes(self, prober: Rc<dyn Prober>, notes: Recipient<PodNotes>) -> Self {
+    pub fn with_probes(self, prober: Rc<dyn Prober>, events: Recipient<WritePodEvents>) -> Self {
         Self {
             prober,
-            notes: Some(notes),
+            events: Some(events),
             ..self
         }
     }
@@ -374,9 +374,9 @@ impl Handler<Listed> for NodeAgent {
         match listed.result {
             Ok(inventory) => {
                 self.problem = None;
-                let ended_count = listed.ended_count;
+                let ended_operation_count = listed.ended_operation_count;
                 let input = Input::Listed {
-                    ended_count,
+                    ended_operation_count,
                     inventory,
                 };
                 self.step(input, ctx);
@@ -411,7 +411,7 @@ impl NodeAgent {
     }
 
     fn perform(&mut self, actions: Vec<Action>, ctx: &mut Context<Self>) {
-        let (mut reports, mut notes) = (Vec::new(), Vec::new());
+        let (mut reports, mut events) = (Vec::new(), Vec::new());
         for action in actions {
             match action {
                 Action::Perform {
@@ -428,7 +428,7 @@ impl NodeAgent {
                     }
                 }
                 Action::Probe(probing) => self.probe(probing, ctx),
-                Action::WriteEvent(note) => notes.push(probes::encode_note(*note)),
+                Action::WriteEvent(event) => events.push(probes::encode_event(*event)),
                 Action::Report(report) => reports.push(encode_report(&report)),
                 Action::Relist => self.list(ctx),
                 Action::StepAgain if self.is_step_scheduled => {}
@@ -444,8 +444,8 @@ impl NodeAgent {
         if !reports.is_empty() {
             self.reports.do_send(PodReports(reports));
         }
-        if let Some(recipient) = self.notes.as_ref().filter(|_| !notes.is_empty()) {
-            recipient.do_send(PodNotes(notes));
+        if let Some(recipient) = self.events.as_ref().filter(|_| !events.is_empty()) {
+            recipient.do_send(WritePodEvents(events));
         }
         self.start_queued(ctx);
     }
@@ -530,7 +530,7 @@ impl NodeAgent {
     }
 
     fn list_now(&mut self, ctx: &mut Context<Self>) {
-        let ended_count = self.agent.ended_count();
+        let ended_operation_count = self.agent.ended_operation_count();
         let runtime = Rc::clone(&self.runtime);
         let me = ctx.address();
         let work = async move {
@@ -542,7 +542,7 @@ impl NodeAgent {
                 )))
             });
             me.do_send(Listed {
-                ended_count,
+                ended_operation_count,
                 result,
             });
         };

@@ -295,7 +295,7 @@ impl LeaderSession {
             Some(HeldPod {
                 uid: uid.clone(),
                 pod: pod.pod.clone(),
-                seal: pod.seal.clone(),
+                signature: pod.signature.clone(),
                 status: report.status.clone(),
             })
         });
@@ -304,12 +304,12 @@ impl LeaderSession {
             bytes += pod.pod.len() + pod.status.len();
             part.push(pod);
             if bytes >= HELD_FRAME_BYTES {
-                self.send(ToLeader::Holds(std::mem::take(&mut part)));
+                self.send(ToLeader::HeldPods(std::mem::take(&mut part)));
                 bytes = 0;
             }
         }
         if !part.is_empty() {
-            self.send(ToLeader::Holds(part));
+            self.send(ToLeader::HeldPods(part));
         }
     }
 
@@ -320,7 +320,7 @@ impl LeaderSession {
         };
         let time_left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let millis = time_left.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-        self.send(ToLeader::Evicting(millis));
+        self.send(ToLeader::TerminationNotice(millis));
     }
 
     /// Returns the reason to refuse a new session; `None` if the session is accepted.
@@ -516,7 +516,7 @@ impl LeaderSession {
                 current.parts.maps.extend(maps);
                 self.check_parts_limits();
             }
-            ToNode::Part(part) => {
+            ToNode::AssignPart(part) => {
                 let bytes = part.iter().map(|assignment| assignment.pod.len());
                 current.parts.bytes += bytes.sum::<usize>();
                 current.parts.upsert.extend(part);

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
-use super::super::pod::PodState;
-use super::super::supplies::{
+use super::super::machine_resources::{
     Measurement, PRESSURE_TRANSITION_PERIOD, PodDiskUse, Resource, Supply, quantity,
 };
+use super::super::pod::PodState;
 use super::super::types::{PodUsage, Uid};
 use super::Agent;
 use crate::resource::cache::pods::{AmountKind, totals};

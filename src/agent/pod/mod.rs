@@ -10,7 +10,7 @@ mod failures;
 mod images;
 mod plan;
 mod probes;
-mod rendered;
+mod render_limit;
 mod resize;
 mod slot;
 mod unique;
@@ -19,7 +19,7 @@ mod watch;
 use ended::terminal_phase_of;
 use evicted::FilesState;
 pub(super) use plan::should_restart;
-pub(super) use rendered::RenderLimiter;
+pub(super) use render_limit::RenderLimiter;
 use resize::PostponedResize;
 pub(super) use resize::{RESIZE_IN_PROGRESS, RESIZE_PENDING};
 pub(super) use slot::{Instance, Slot};
@@ -74,7 +74,7 @@ enum InFlight {
     Resize(String, String, Limits),
 }
 
-/// The fields of a [`Note`](super::checks::Note): whether it is a warning, the reason and the message.
+/// The fields of a [`EventContent`](super::checks::Note): whether it is a warning, the reason and the message.
 type PendingNote = (bool, &'static str, String);
 
 /// The final phase of a pod that will not run again.
@@ -142,8 +142,8 @@ pub(super) struct PodState {
     volumes_dirty: bool,
     volumes_hash: Option<u64>,
     is_state_known: bool,
-    /// The agent's count of ended operations when this pod's last operation ended. Older inventories are ignored.
-    last_ended_count: u64,
+    /// The agent's `ended_operation_count` when this pod's last operation ended. Older inventories are ignored.
+    last_operation_number: u64,
     /// A stop has ended, so the containers' states are unknown until the next inventory.
     needs_inventory: bool,
     /// When a unique pod's lease ends; `None` if it never had one here, or lost it.
@@ -188,7 +188,7 @@ impl PodState {
             requested: None,
             pod_level_resources: None,
             postponed_resize: None,
-            last_ended_count: 0,
+            last_operation_number: 0,
             needs_inventory: false,
             leased_until: None,
             ran_nowhere_else: false,
@@ -338,17 +338,17 @@ impl PodState {
         has_succeeded && (self.sandbox.is_none() || self.has_succeeded(&init.name))
     }
 
-    /// Updates the state from the runtime's sandboxes and containers of this pod. `ended_count` is the number of
-    /// operations that had ended when the listing began. Returns false if the listing was too old.
+    /// Updates the state from the runtime's sandboxes and containers of this pod. `ended_operation_count` is the number
+    /// of operations that had ended when the listing began. Returns false if the listing was too old.
     pub(super) fn observe(
         &mut self,
-        ended_count: u64,
+        ended_operation_count: u64,
         sandboxes: Vec<SandboxRecord>,
         containers: Vec<ContainerRecord>,
         now: Duration,
         wall: Timestamp,
     ) -> bool {
-        if ended_count < self.last_ended_count {
+        if ended_operation_count < self.last_operation_number {
             return false;
         }
         self.needs_inventory = false;
@@ -464,12 +464,12 @@ impl PodState {
         })
     }
 
-    /// An operation of this pod has ended. `ended_count` counts the ended operations of all pods, including this one.
-    /// Returns whether the pod needs a new inventory before it can continue.
+    /// An operation of this pod has ended. `ended_operation_count` counts the ended operations of all pods, including
+    /// this one. Returns whether the pod needs a new inventory before it can continue.
     pub(super) fn on_performed(
         &mut self,
         ticket: u64,
-        ended_count: u64,
+        ended_operation_count: u64,
         outcome: Outcome,
         now: Duration,
         wall: Timestamp,
@@ -480,7 +480,7 @@ impl PodState {
         if outcome == Outcome::Withheld {
             return false;
         }
-        self.last_ended_count = ended_count;
+        self.last_operation_number = ended_operation_count;
         self.is_report_final = false;
         if let Outcome::Failed { failure, message } = outcome {
             self.on_failed(entry, failure, message, now, wall);

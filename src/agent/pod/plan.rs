@@ -69,7 +69,7 @@ impl PodState {
             return false;
         };
         *self = Self {
-            last_ended_count: self.last_ended_count,
+            last_operation_number: self.last_operation_number,
             leased_until: self.leased_until,
             reads: std::mem::take(&mut self.reads),
             hashes: std::mem::take(&mut self.hashes),
@@ -505,7 +505,7 @@ impl PodState {
                 let Ok(target_id) = self.target_container_id(assignment, &container.name) else {
                     return;
                 };
-                spec.beside = target_id;
+                spec.target_container_id = target_id;
                 let spec = Box::new(spec);
                 let entry = InFlight::Start(spec.clone());
                 self.perform(entry, Operation::StartContainer(spec), step);

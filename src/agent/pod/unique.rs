@@ -33,15 +33,15 @@ impl PodState {
     }
 
     /// Called when the leader assigns the pod to this node. If the lease has expired, another node may have run the pod
-    /// in the meantime, so `ran_nowhere_else` is cleared. `fresh` means that no other node can ever have run the pod. In that
-    /// case `ran_nowhere_else` is set.
-    pub(crate) fn on_assigned(&mut self, unique: bool, fresh: bool, now: Duration) {
+    /// in the meantime, so `ran_nowhere_else` is cleared. `never_ran` means that no other node can ever have run the
+    /// pod. In that case `ran_nowhere_else` is set.
+    pub(crate) fn on_assigned(&mut self, unique: bool, never_ran: bool, now: Duration) {
         self.pod.unique = unique;
         let has_lease = self.has_lease(now);
         if !has_lease {
             self.leased_until = None;
         }
-        self.ran_nowhere_else = fresh || has_lease && self.ran_nowhere_else;
+        self.ran_nowhere_else = never_ran || has_lease && self.ran_nowhere_else;
     }
 
     /// Whether no other node can be running the pod. Only then may this node start the pod or report it as gone.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 
-use super::super::checks::{Check, Note, PlannedProbe, ProbeKind, Verdict};
+use super::super::checks::{Check, EventContent, PlannedProbe, ProbeKind, Verdict};
 use super::super::operation::{Action, Operation};
 use super::super::render::{self, Context, NodeInfo};
 use super::super::types::{Assignment, ContainerState, EXIT_CODE_UNKNOWN};
@@ -255,9 +255,9 @@ impl PodState {
     }
 
     /// Turns each pending note into an action that writes the note as a Kubernetes Event.
-    pub(crate) fn emit_notes(&mut self, actions: &mut Vec<Action>) {
+    pub(crate) fn emit_events(&mut self, actions: &mut Vec<Action>) {
         for (is_warning, reason, message) in std::mem::take(&mut self.notes) {
-            actions.push(Action::WriteEvent(Box::new(Note {
+            actions.push(Action::WriteEvent(Box::new(EventContent {
                 pod: self.pod.clone(),
                 is_warning,
                 reason,

@@ -8,10 +8,10 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::super::types::{
-    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, PodRef, PodUsers, PortMapping,
-    SandboxSpec, SharedLimits, USER_IDS_PER_POD,
+    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, PodRef, PortMapping,
+    SandboxSpec, SharedLimits, USER_IDS_PER_POD, UserNamespaceMode,
 };
-use super::{ConfigError, Context, env, score, volumes};
+use super::{ConfigError, Context, env, oom_score, volumes};
 use crate::agent::hash::spec_hash;
 use crate::agent::resolver::{CLUSTER_DOMAIN, Resolver};
 use crate::resource::cache::pods::pod_level_resources;
@@ -90,7 +90,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
         domain: domain(spec, &pod.namespace),
         resolver: Resolver::of(spec, &pod.namespace),
         sysctls: sysctls(spec),
-        asks_cloud: context.may_access_metadata_service(),
+        metadata_access: context.may_access_metadata_service(),
         grace_seconds: grace_seconds(context),
     }
 }
@@ -128,11 +128,11 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
 /// Whether the pod gets its own user namespace. `hostUsers` decides. If `hostUsers` is unset, the pod gets a user
 /// namespace unless it needs the host's users. This differs from Kubernetes, where a pod without `hostUsers` never gets
 /// a user namespace.
-fn user_namespace(spec: &PodSpec) -> PodUsers {
+fn user_namespace(spec: &PodSpec) -> UserNamespaceMode {
     match spec.host_users {
-        Some(false) => PodUsers::Own,
-        None if !needs_host_users(spec) => PodUsers::OwnIfPossible,
-        Some(true) | None => PodUsers::Host,
+        Some(false) => UserNamespaceMode::Own,
+        None if !needs_host_users(spec) => UserNamespaceMode::OwnIfPossible,
+        Some(true) | None => UserNamespaceMode::Host,
     }
 }
 
@@ -233,7 +233,7 @@ fn render_with_budget(
             container.resources.as_ref(),
             pod_level_resources(context.spec()),
         )?,
-        oom_score: score::oom_score(context, container),
+        oom_score: oom_score::oom_score(context, container),
         user: user(context, &security)?,
         non_root: must_run_as_non_root(context, &security),
         groups: pod_security.map_or_else(Vec::new, |s| {
@@ -243,14 +243,14 @@ fn render_with_budget(
         privileged: security.privileged == Some(true),
         read_only_root: security.read_only_root_filesystem == Some(true),
         no_new_privileges: security.allow_privilege_escalation == Some(false),
-        all_system_calls: is_seccomp_unconfined(context, &security),
-        without_app_armor: is_app_armor_unconfined(&context.assignment.pod, container),
+        seccomp_unconfined: is_seccomp_unconfined(context, &security),
+        app_armor_unconfined: is_app_armor_unconfined(&context.assignment.pod, container),
         capabilities_add: capabilities.add.unwrap_or_default(),
         capabilities_drop: capabilities.drop.unwrap_or_default(),
         host_pid: context.spec().host_pid == Some(true),
         host_ipc: context.spec().host_ipc == Some(true),
         share_processes: context.spec().share_process_namespace == Some(true),
-        beside: None,
+        target_container_id: None,
         stdin: container.stdin == Some(true),
         stdin_once: container.stdin_once == Some(true),
         tty: container.tty == Some(true),
@@ -380,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_pod_gets_a_user_namespace_unless_it_needs_the_users_of_the_host() {
-        use PodUsers::{Host, Own, OwnIfPossible};
+        use UserNamespaceMode::{Host, Own, OwnIfPossible};
         let with_pod_security = |security| json!({"securityContext": security});
         let with_container =
             |list: &str, security| json!({list: [{"name": "c", "securityContext": security}]});

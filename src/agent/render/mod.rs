@@ -10,8 +10,8 @@ mod container;
 mod env;
 mod expand;
 mod field;
-mod score;
-mod server;
+mod file_servers;
+mod oom_score;
 mod volumes;
 
 #[cfg(test)]

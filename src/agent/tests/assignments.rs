@@ -11,7 +11,7 @@ use crate::resource::cache::reads::ReadTarget;
 impl World {
     pub(super) fn desired_pod(&self, uid: &str) -> DesiredPod {
         let pod = serde_json::from_value(self.pods[uid].clone()).unwrap();
-        DesiredPod::new(pod, self.fresh)
+        DesiredPod::new(pod, self.never_ran)
     }
 
     pub(super) fn maps(&self) -> Vec<(ReadTarget, Option<Arc<Data>>)> {
@@ -220,9 +220,9 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
     assert_eq!(started, 2);
 }
 
-/// A pod's status has the host's address, and the generation of the spec that the node has seen.
+/// Conformance: `pod-host-ip`, `generation-updates`.
 #[test]
-fn pod_host_ip_and_generation_updates() {
+fn a_pods_status_has_the_host_ip_and_the_observed_generation() {
     let mut world = World::new();
     let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
     world.pods.insert("p".into(), object("p", spec).unwrap());

@@ -106,7 +106,7 @@ impl Containers {
                 _ if plan.runtime.is_some() => PidNamespace::Host,
                 NamespaceChoice::New => PidNamespace::Own,
                 NamespaceChoice::Host => PidNamespace::Host,
-                NamespaceChoice::Join(path) => PidNamespace::Of(path.clone()),
+                NamespaceChoice::Join(path) => PidNamespace::Join(path.clone()),
             },
             stdin: description.stdin,
             terminal: description.terminal,

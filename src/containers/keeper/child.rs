@@ -272,9 +272,9 @@ impl Child {
     }
 
     /// Attaches a client. Returns how many outputs there are, and the client's files: one for each output, then the
-    /// input or the terminal if there is one. If `last_input` is true, the container's input ends when this client
+    /// input or the terminal if there is one. If `stdin_once` is true, the container's input ends when this client
     /// closes it.
-    pub(super) fn attach(&mut self, last_input: bool) -> io::Result<(usize, Vec<OwnedFd>)> {
+    pub(super) fn attach(&mut self, stdin_once: bool) -> io::Result<(usize, Vec<OwnedFd>)> {
         let mut files = Vec::new();
         for output in &mut self.outputs {
             let (local_end, remote_end) = rustix::net::socketpair(
@@ -291,7 +291,7 @@ impl Child {
             files.push(terminal.try_clone()?);
         } else if self.input.is_some() {
             files.push(open(&self.directory.join(STDIN), OFlags::WRONLY)?);
-            if last_input {
+            if stdin_once {
                 self.input = None;
             }
         }
@@ -342,7 +342,7 @@ fn spawn(
     command.stdin(stdin).stdout(stdout).stderr(stderr);
     match &start.processes {
         PidNamespace::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
-        PidNamespace::Of(path) => {
+        PidNamespace::Join(path) => {
             return spawn_in_shared_namespace(
                 &mut command,
                 &fs::File::open(path)?,

@@ -123,9 +123,9 @@ fn several_clients_attach_to_a_containers_terminal() {
         ..shell("read word; tty; stty size; exit 6")
     };
     node.start("console", &description);
-    let last_input = false;
-    let first_client = node.containers().attach("console", last_input).unwrap();
-    let second_client = node.containers().attach("console", last_input).unwrap();
+    let stdin_once = false;
+    let first_client = node.containers().attach("console", stdin_once).unwrap();
+    let second_client = node.containers().attach("console", stdin_once).unwrap();
     let terminal = first_client.stdin.unwrap();
     resize(&terminal, 40, 120).unwrap();
     rustix::io::write(&terminal, b"hello\n").unwrap();

@@ -31,10 +31,10 @@ fn an_image_with_the_most_layers_is_mounted() {
         fs::write(layer.join("top"), format!("{number}\n")).unwrap();
         node.layers.push(layer);
     }
-    for (id, first_user) in [("host", None), ("own", Some(300_000))] {
+    for (id, first_host_id) in [("host", None), ("own", Some(300_000))] {
         let description = SandboxDescription {
-            first_user,
-            users: 65_536,
+            first_host_id,
+            id_count: 65_536,
             ..SandboxDescription::default()
         };
         let sandbox = node.containers().create_sandbox(id, &description).unwrap();

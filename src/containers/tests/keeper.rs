@@ -113,10 +113,10 @@ fn exit_codes_survive_the_agent() {
         let id = format!("job-{number}");
         let state = node.containers().state(&id).unwrap();
         assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
-        let last_input = true;
+        let stdin_once = true;
         let input = node
             .containers()
-            .attach(&id, last_input)
+            .attach(&id, stdin_once)
             .unwrap()
             .stdin
             .unwrap();
@@ -370,10 +370,10 @@ fn exits_are_recorded_on_a_full_disk() {
     fs::remove_file(reserved_file).unwrap();
     fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("the disk is full again");
     let make_exit = |id: &str| {
-        let last_input = true;
+        let stdin_once = true;
         let input = node
             .containers()
-            .attach(id, last_input)
+            .attach(id, stdin_once)
             .unwrap()
             .stdin
             .unwrap();

@@ -301,11 +301,11 @@ fn containers_of_a_sandbox_share_network_and_memory() {
 #[test]
 fn the_containers_of_a_sandbox_can_share_their_processes() {
     let node = Node::new();
-    for (id, first_user) in [("pod", None), ("pod-with-users", Some(300_000))] {
+    for (id, first_host_id) in [("pod", None), ("pod-with-users", Some(300_000))] {
         let description = SandboxDescription {
             share_processes: true,
-            first_user,
-            users: 65_536,
+            first_host_id,
+            id_count: 65_536,
             ..SandboxDescription::default()
         };
         let sandbox = node.containers().create_sandbox(id, &description).unwrap();

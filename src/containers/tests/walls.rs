@@ -309,10 +309,10 @@ fn an_image_volume_is_read_only_and_not_executable() {
     fs::write(&program, "#!/bin/sh\necho runs").unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     symlink("/etc", layers[1].join("data/out")).unwrap();
-    let first_user = 300_000;
+    let first_host_id = 300_000;
     let description = SandboxDescription {
-        first_user: Some(first_user),
-        users: 65_536,
+        first_host_id: Some(first_host_id),
+        id_count: 65_536,
         ..SandboxDescription::default()
     };
     let sandbox = node
@@ -421,8 +421,8 @@ fn creating_a_terminal_follows_no_links() {
 fn a_user_namespace_refuses_unmapped_ids_and_privileged_containers() {
     let node = Node::new();
     let description = SandboxDescription {
-        first_user: Some(300_000),
-        users: 65_536,
+        first_host_id: Some(300_000),
+        id_count: 65_536,
         ..SandboxDescription::default()
     };
     let sandbox = node
@@ -456,8 +456,8 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
     let first_host_uid = 300_000;
     let description = SandboxDescription {
         hostname: "own".to_owned(),
-        first_user: Some(first_host_uid),
-        users: 65_536,
+        first_host_id: Some(first_host_uid),
+        id_count: 65_536,
         ..SandboxDescription::default()
     };
     let sandbox = node

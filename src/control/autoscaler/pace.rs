@@ -23,7 +23,8 @@ const ENTRIES_MAX: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
     /// The recommendations, as `(time, replicas)`. Each is valid from its time until the time of the next one.
-    wanted: Vec<(i64, i32)>,
+    #[serde(rename = "wanted")]
+    recommendations: Vec<(i64, i32)>,
     /// The size changes, as `(time, replicas added)`. The number is negative if replicas were removed.
     changes: Vec<(i64, i32)>,
 }
@@ -169,12 +170,16 @@ impl History {
         wanted: i32,
         now: Timestamp,
     ) {
-        if self.wanted.is_empty() {
+        if self.recommendations.is_empty() {
             // The workload's current size counts as the first recommendation.
-            self.wanted.push((now.as_second(), current));
+            self.recommendations.push((now.as_second(), current));
         }
-        if self.wanted.last().is_some_and(|(_, last)| *last != wanted) {
-            self.wanted.push((now.as_second(), wanted));
+        if self
+            .recommendations
+            .last()
+            .is_some_and(|(_, last)| *last != wanted)
+        {
+            self.recommendations.push((now.as_second(), wanted));
         }
         let window = |is_scale_up| bounds.rules(is_scale_up).stabilization_window;
         let (scale_up_window, scale_down_window) = (window(true), window(false));
@@ -182,14 +187,14 @@ impl History {
         let window_start = now.as_second() - longest_window.as_secs() as i64;
         // An entry is valid until the next entry starts. Drop the entries that ended before the window.
         while self
-            .wanted
+            .recommendations
             .get(1)
             .is_some_and(|(until, _)| *until <= window_start)
         {
-            self.wanted.remove(0);
+            self.recommendations.remove(0);
         }
-        let excess = self.wanted.len().saturating_sub(ENTRIES_MAX);
-        self.wanted.drain(..excess);
+        let excess = self.recommendations.len().saturating_sub(ENTRIES_MAX);
+        self.recommendations.drain(..excess);
     }
 
     /// The recommendations that were valid at any time within `window`.
@@ -200,12 +205,12 @@ impl History {
     ) -> impl DoubleEndedIterator<Item = i32> + use<'_> {
         let window_start = now.as_second() - window.as_secs() as i64;
         let until = self
-            .wanted
+            .recommendations
             .iter()
             .skip(1)
             .map(|(at, _)| *at)
             .chain([i64::MAX]);
-        let intervals = self.wanted.iter().zip(until.collect::<Vec<_>>());
+        let intervals = self.recommendations.iter().zip(until.collect::<Vec<_>>());
         intervals
             .filter(move |(_, until)| *until > window_start)
             .map(|((_, wanted), _)| *wanted)

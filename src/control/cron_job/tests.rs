@@ -1,5 +1,4 @@
-//! Tests when Jobs are started, and which Jobs are kept. A test that stands for a Kubernetes conformance test has that
-//! test's id as its name.
+//! Tests when Jobs are started, and which Jobs are kept.
 
 use super::*;
 use crate::control::world::{World, key};
@@ -101,25 +100,25 @@ fn keeps_the_newest_finished_jobs() {
     assert_eq!(world.names::<Job>(), kept);
 }
 
-/// A suspended CronJob starts no Job.
+/// Conformance: `cronjob-suspend`.
 #[test]
-fn cronjob_suspend() {
+fn a_suspended_cron_job_starts_no_job() {
     let mut world = world(json!({"suspend": true}));
     pass_minutes(&mut world, 5);
     assert_eq!(world.names::<Job>(), [""; 0]);
 }
 
-/// With the policy `Allow`, several Jobs run at the same time.
+/// Conformance: `cronjob-allow`.
 #[test]
-fn cronjob_allow() {
+fn the_policy_allow_runs_several_jobs_at_the_same_time() {
     let mut world = world(json!({"concurrencyPolicy": "Allow"}));
     pass_minutes(&mut world, 2);
     assert_eq!(world.names::<Job>().len(), 2);
 }
 
-/// With the policy `Forbid`, the next Job starts only after the running Job has finished.
+/// Conformance: `cronjob-forbid`.
 #[test]
-fn cronjob_forbid() {
+fn the_policy_forbid_waits_until_the_running_job_has_finished() {
     let mut world = world(json!({"concurrencyPolicy": "Forbid"}));
     pass_minutes(&mut world, 3);
     let names = world.names::<Job>();
@@ -133,9 +132,9 @@ fn cronjob_forbid() {
     );
 }
 
-/// With the policy `Replace`, the next Job replaces the running Job.
+/// Conformance: `cronjob-replace`.
 #[test]
-fn cronjob_replace() {
+fn the_policy_replace_replaces_the_running_job() {
     let mut world = world(json!({"concurrencyPolicy": "Replace"}));
     pass_minutes(&mut world, 1);
     let first = world.names::<Job>();

@@ -1,5 +1,4 @@
-//! Tests on which nodes a DaemonSet's pods run, and how they are updated. A test that stands for a Kubernetes
-//! conformance test has that test's id as its name.
+//! Tests on which nodes a DaemonSet's pods run, and how they are updated.
 
 use std::collections::BTreeMap;
 
@@ -76,9 +75,9 @@ fn images(world: &World) -> Vec<String> {
     pods(world).into_values().map(|(image, _)| image).collect()
 }
 
-/// Each node gets one pod, and a removed pod is replaced.
+/// Conformance: `daemonset-basic`.
 #[test]
-fn daemonset_basic() {
+fn each_node_gets_one_pod_and_a_removed_pod_is_replaced() {
     let mut world = world(2, json!({}));
     finish_rollout(&mut world);
     assert_eq!(pods(&world).into_keys().collect::<Vec<_>>(), ["n1", "n2"]);
@@ -151,9 +150,9 @@ fn a_node_with_a_termination_notice_gets_no_new_pod() {
     assert_eq!(pods(&world).len(), 0);
 }
 
-/// The pods follow changes of the nodes' labels and of the template's `nodeSelector`.
+/// Conformance: `daemonset-node-selector`.
 #[test]
-fn daemonset_node_selector() {
+fn pods_follow_changes_of_node_labels_and_of_the_node_selector() {
     let spec = json!({"template": {"spec": {"nodeSelector": {"color": "blue"}}}});
     let mut world = world(2, spec);
     assert_eq!(pods(&world).len(), 0);
@@ -175,9 +174,9 @@ fn daemonset_node_selector() {
     assert_eq!(pods(&world).into_keys().collect::<Vec<_>>(), ["n1"]);
 }
 
-/// A failed pod is replaced after a back-off.
+/// Conformance: `daemonset-replaces-failed`.
 #[test]
-fn daemonset_replaces_failed() {
+fn a_failed_pod_is_replaced_after_a_back_off() {
     let mut world = world(1, json!({}));
     let (_, name) = pods(&world)["n1"].clone();
     world.merge(
@@ -197,9 +196,9 @@ fn daemonset_replaces_failed() {
     assert_eq!(world.names::<Pod>().len(), 1);
 }
 
-/// A new template replaces all pods, one node at a time.
+/// Conformance: `daemonset-rolling-update`.
 #[test]
-fn daemonset_rolling_update() {
+fn a_new_template_replaces_the_pods_one_node_at_a_time() {
     let mut world = world(3, json!({}));
     finish_rollout(&mut world);
     let old = pods(&world);
@@ -253,9 +252,9 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
     assert_eq!(images(&world), ["d:2"; 3]);
 }
 
-/// Rolling back an unfinished update does not restart the pods that the update has not reached.
+/// Conformance: `daemonset-rollback`.
 #[test]
-fn daemonset_rollback() {
+fn a_rollback_does_not_restart_pods_that_were_not_updated() {
     let mut world = world(3, json!({}));
     finish_rollout(&mut world);
     let old = pods(&world);
@@ -273,8 +272,10 @@ fn daemonset_rollback() {
 }
 
 /// Each template has one ControllerRevision. Old revisions are deleted, and a kept revision can be restored.
+///
+/// Conformance: `controllerrevision-lifecycle`.
 #[test]
-fn controllerrevision_lifecycle() {
+fn each_template_has_one_controller_revision() {
     let mut world = world(1, json!({"revisionHistoryLimit": 1}));
     let revisions = |world: &World| {
         let all = world.cache.list::<ControllerRevision>();

@@ -209,9 +209,9 @@ fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
 
-/// `Recreate` starts the new pods after the last old one has gone.
+/// Conformance: `deployment-recreate`.
 #[test]
-fn deployment_recreate() {
+fn recreate_starts_new_pods_after_the_last_old_pod_is_gone() {
     let mut world = world(&json!({"strategy": {"type": "Recreate", "rollingUpdate": null}}));
     settle_all(&mut world);
     set_image(&mut world, "web:2");
@@ -242,9 +242,9 @@ fn scaling_changes_the_only_replica_set_at_once() {
     assert_eq!(sizes(&world), ["web:1 2"]);
 }
 
-/// Scaling in the middle of a roll-out keeps the ratio between the sizes of the ReplicaSets.
+/// Conformance: `deployment-proportional`.
 #[test]
-fn deployment_proportional() {
+fn scaling_during_a_roll_out_keeps_the_ratio_of_the_replica_sets() {
     let bounds = json!({"maxSurge": 3, "maxUnavailable": 2});
     let mut world = world(&json!({"replicas": 10, "strategy": {"rollingUpdate": bounds}}));
     settle_all(&mut world);
@@ -280,9 +280,9 @@ fn a_paused_deployment_scales_but_does_not_roll() {
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
 
-/// Only `revisionHistoryLimit` old ReplicaSets are kept.
+/// Conformance: `deployment-history-limit`.
 #[test]
-fn deployment_history_limit() {
+fn old_replica_sets_beyond_the_history_limit_are_deleted() {
     let mut world = world(&json!({"revisionHistoryLimit": 2}));
     for image in ["web:1", "web:2", "web:3", "web:4", "web:5"] {
         set_image(&mut world, image);
@@ -313,8 +313,10 @@ fn matching_replica_sets_are_adopted() {
 }
 
 /// A Deployment adopts a ReplicaSet that has a different template, and replaces the pods of that ReplicaSet.
+///
+/// Conformance: `deployment-rolling`.
 #[test]
-fn deployment_rolling() {
+fn a_deployment_adopts_a_replica_set_and_replaces_its_pods() {
     let world = world_with_orphan("web:0");
     let stray = world.get("replicasets.apps/default/stray").unwrap();
     assert_eq!(
@@ -325,9 +327,9 @@ fn deployment_rolling() {
     assert!(world.pods().iter().all(|(_, pod)| is_ready(pod)));
 }
 
-/// A template that is set in the middle of a roll-out replaces the pods of both earlier templates.
+/// Conformance: `deployment-rollover`.
 #[test]
-fn deployment_rollover() {
+fn a_template_set_during_a_roll_out_replaces_both_earlier_templates() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
     set_image(&mut world, "broken");
@@ -338,9 +340,9 @@ fn deployment_rollover() {
     assert_eq!(sizes(&world), ["broken 0", "web:1 0", "web:2 4"]);
 }
 
-/// The status follows each change of the Deployment, from its creation to its deletion.
+/// Conformance: `deployment-lifecycle`.
 #[test]
-fn deployment_lifecycle() {
+fn the_status_follows_each_change_of_a_deployment() {
     let mut world = world(&json!({}));
     let ready = |world: &World| world.get(DEPLOYMENT).unwrap()["status"]["readyReplicas"].clone();
     settle_all(&mut world);

@@ -1,4 +1,4 @@
-//! Tests of budgets and evictions. A test that stands for a Kubernetes conformance test has that test's id as its name.
+//! Tests of budgets and evictions.
 
 use super::*;
 use crate::control::world::{World, key, template};
@@ -65,8 +65,10 @@ fn evict(world: &mut World, pod: &str) -> Result<(), Status> {
 }
 
 /// The status shows the allowed disruptions and the desired healthy pods, for each form of budget.
+///
+/// Conformance: `pdb-status-computed`.
 #[test]
-fn pdb_status_computed() {
+fn the_status_shows_allowed_disruptions_for_each_form_of_budget() {
     let cases = [
         (json!({"minAvailable": 2}), 1, 2),
         (json!({"minAvailable": "50%"}), 1, 2),
@@ -88,9 +90,9 @@ fn pdb_status_computed() {
     }
 }
 
-/// An eviction is refused with 429 while the budget allows no disruption.
+/// Conformance: `pdb-blocks-eviction`.
 #[test]
-fn pdb_blocks_eviction() {
+fn an_eviction_is_refused_while_the_budget_allows_no_disruption() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
     evict(&mut world, &pods[0]).unwrap();

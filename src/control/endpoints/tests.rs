@@ -84,8 +84,10 @@ fn ready_endpoints(world: &World) -> Vec<String> {
 }
 
 /// A Service's slices and Endpoints hold its pods' addresses and ports, and are deleted with the Service.
+///
+/// Conformance: `endpointslice-for-pods`, `endpoints-for-pods`.
 #[test]
-fn endpointslice_for_pods_and_endpoints_for_pods() {
+fn slices_and_endpoints_list_the_pods_of_a_service() {
     let mut world = World::new();
     let ports = json!([{"name": "a", "port": 80, "targetPort": "http"}, {"name": "b", "port": 81, "targetPort": 81}]);
     create_service(&mut world, "web", json!({ "ports": ports }));
@@ -132,8 +134,10 @@ fn endpointslice_for_pods_and_endpoints_for_pods() {
 }
 
 /// A Service without pods has one empty slice and empty Endpoints. Both are deleted with the Service.
+///
+/// Conformance: `endpointslice-no-pods`, `endpoints-no-pods`.
 #[test]
-fn endpointslice_no_pods_and_endpoints_no_pods() {
+fn a_service_without_pods_has_an_empty_slice_and_empty_endpoints() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({}));
     settle(&mut world);
@@ -170,9 +174,9 @@ fn service_endpoints_follow_pods() {
     assert_eq!(steps, expected);
 }
 
-/// A pod is an endpoint only for those ports of the Service that the pod has.
+/// Conformance: `service-multiport`.
 #[test]
-fn service_multiport() {
+fn a_pod_is_an_endpoint_only_for_the_ports_that_it_has() {
     let mut world = World::new();
     let ports = json!([{"name": "one", "port": 80, "targetPort": "one"}, {"name": "two", "port": 81, "targetPort": "two"}]);
     create_service(&mut world, "web", json!({ "ports": ports }));
@@ -234,8 +238,10 @@ fn conditions_follow_the_pod() {
 }
 
 /// Hand-written Endpoints of a Service without a selector are copied into a slice, which follows their changes.
+///
+/// Conformance: `endpointslice-mirroring`.
 #[test]
-fn endpointslice_mirroring() {
+fn hand_written_endpoints_are_mirrored_into_a_slice() {
     let mut world = World::new();
     create_service(&mut world, "db", json!({"selector": null}));
     let subset =

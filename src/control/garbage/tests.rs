@@ -54,9 +54,9 @@ fn reference(name: &str, uid: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": uid})
 }
 
-/// Background deletion removes the dependents after their owner.
+/// Conformance: `gc-background-deployment`.
 #[test]
-fn gc_background_deployment() {
+fn background_deletion_removes_the_dependents_after_their_owner() {
     let mut world = world();
     world.delete(DEPLOYMENT, "Background");
     assert!(world.names::<Deployment>().is_empty());
@@ -91,9 +91,9 @@ fn foreground_deletion_removes_the_owner_last() {
     assert!(world.names::<Deployment>().is_empty());
 }
 
-/// Orphaned dependents stay, and lose their owner reference.
+/// Conformance: `gc-orphan-deployment`.
 #[test]
-fn gc_orphan_deployment() {
+fn orphaned_dependents_stay_and_lose_their_owner_reference() {
     let mut world = world();
     world.delete(DEPLOYMENT, "Orphan");
     settle(&mut world);
@@ -130,8 +130,10 @@ fn is_terminating(pod: &Pod) -> bool {
 }
 
 /// Deleting a ReplicationController deletes its pods, both in the background and in the foreground.
+///
+/// Conformance: `gc-background-rc`, `gc-foreground-rc`.
 #[test]
-fn gc_background_rc_and_gc_foreground_rc() {
+fn deleting_a_replication_controller_deletes_its_pods() {
     for policy in ["Background", "Foreground"] {
         let mut world = world_with_replication_controllers(&["a"]);
         world.delete("replicationcontrollers/default/a", policy);
@@ -149,9 +151,9 @@ fn gc_background_rc_and_gc_foreground_rc() {
     }
 }
 
-/// The pods of a ReplicationController stay if it is deleted with the policy `Orphan`.
+/// Conformance: `gc-orphan-rc`.
 #[test]
-fn gc_orphan_rc() {
+fn the_policy_orphan_keeps_the_pods_of_a_replication_controller() {
     let mut world = world_with_replication_controllers(&["a"]);
     world.delete("replicationcontrollers/default/a", "Orphan");
     settle(&mut world);
@@ -160,9 +162,9 @@ fn gc_orphan_rc() {
     assert!(!world.pods().iter().any(|(_, pod)| is_terminating(pod)));
 }
 
-/// A pod with two owners stays if only one owner is deleted.
+/// Conformance: `gc-second-owner`.
 #[test]
-fn gc_second_owner() {
+fn a_pod_with_two_owners_stays_if_only_one_owner_is_deleted() {
     let mut world = world_with_replication_controllers(&["a", "b"]);
     let uid = world.get("replicationcontrollers/default/b").unwrap()["metadata"]["uid"].clone();
     let shared = world
@@ -188,8 +190,10 @@ fn gc_second_owner() {
 }
 
 /// Pods that own each other in a cycle are all deleted, with background and with foreground deletion.
+///
+/// Conformance: `gc-owner-cycle`.
 #[test]
-fn gc_owner_cycle() {
+fn pods_that_own_each_other_in_a_cycle_are_all_deleted() {
     for policy in ["Background", "Foreground"] {
         let mut world = world_with_node();
         let names = ["a", "b", "c"];
@@ -254,8 +258,10 @@ fn an_owner_of_an_unknown_kind_keeps_its_dependents() {
 }
 
 /// A namespace's pods are deleted first, then its other objects, then the namespace.
+///
+/// Conformance: `namespace-delete-order`.
 #[test]
-fn namespace_delete_order() {
+fn the_pods_of_a_namespace_are_deleted_before_its_other_objects() {
     let mut world = world();
     world.create("namespaces", json!({"metadata": {"name": "mine"}}));
     let mut map = config_map("a", &json!([]));
@@ -286,9 +292,9 @@ fn namespace_delete_order() {
     );
 }
 
-/// A namespace that is deleted and created again contains none of its earlier objects.
+/// Conformance: `namespace-delete-pods`, `namespace-delete-services`.
 #[test]
-fn namespace_delete_pods_and_namespace_delete_services() {
+fn a_recreated_namespace_contains_none_of_its_earlier_objects() {
     let mut world = world_with_node();
     let objects = ["pods/mine/p", "services/mine/s"];
     world.create("namespaces", json!({"metadata": {"name": "mine"}}));

@@ -1,4 +1,4 @@
-//! Tests of Jobs. Tests named `job_…` correspond to the conformance tests in `tests/conformance.tsv`.
+//! Tests of Jobs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -254,9 +254,9 @@ fn a_finished_job_is_deleted_after_its_ttl() {
     assert_eq!(world.names::<Pod>(), [""; 0]);
 }
 
-/// Deleting a Job deletes its pods.
+/// Conformance: `job-delete`.
 #[test]
-fn job_delete() {
+fn deleting_a_job_deletes_its_pods() {
     let mut world = world(json!({"completions": 2, "parallelism": 2}));
     assert_eq!(active_names(&world).len(), 2);
     world.run_pods();
@@ -274,9 +274,9 @@ fn job_delete() {
     );
 }
 
-/// A Job adopts a matching pod without an owner, and releases a pod whose labels no longer match.
+/// Conformance: `job-adopt-release`.
 #[test]
-fn job_adopt_release() {
+fn a_job_adopts_matching_pods_and_releases_pods_that_stop_matching() {
     let mut world = world(json!({}));
     let name = active_names(&world).remove(0);
     let pod = format!("pods/default/{name}");
@@ -304,8 +304,10 @@ fn job_adopt_release() {
 }
 
 /// A Job still completes after its container was restarted in place (`restartPolicy: OnFailure`).
+///
+/// Conformance: `job-local-restart`.
 #[test]
-fn job_local_restart() {
+fn a_job_completes_after_its_container_was_restarted_in_place() {
     let template = json!({"spec": {"restartPolicy": "OnFailure"}});
     let mut world = world(json!({"template": template, "backoffLimit": 3}));
     let name = active_names(&world).remove(0);
@@ -336,8 +338,10 @@ fn container_restarts_count_towards_the_backoff_limit() {
 }
 
 /// Each index runs once. A pod has its index in its name, metadata, hostname and environment.
+///
+/// Conformance: `job-indexed`.
 #[test]
-fn job_indexed() {
+fn each_index_runs_once_and_each_pod_knows_its_index() {
     let mut world = world(indexed_spec(json!({"parallelism": 2})));
     for _ in 0..4 {
         let (index, name) = active_by_index(&world).pop_first().unwrap();
@@ -364,9 +368,9 @@ fn job_indexed() {
     assert_eq!(conditions(&world)[1], "Complete CompletionsReached");
 }
 
-/// Evicted pods that match an `Ignore` rule do not count as failed.
+/// Conformance: `job-ignore-disruption`.
 #[test]
-fn job_ignore_disruption() {
+fn evicted_pods_that_match_an_ignore_rule_do_not_count_as_failed() {
     let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
     let policy = json!({"rules": [rule]});
     let spec = json!({"parallelism": 3, "backoffLimit": 2, "podFailurePolicy": policy});
@@ -387,8 +391,10 @@ fn job_ignore_disruption() {
 }
 
 /// An exit code that matches a `FailJob` rule fails the Job at once.
+///
+/// Conformance: `job-fail-on-exit-code`.
 #[test]
-fn job_fail_on_exit_code() {
+fn an_exit_code_can_fail_the_job_at_once() {
     let codes = json!({"containerName": "c", "operator": "In", "values": [42]});
     let policy = json!({"rules": [{"action": "FailJob", "onExitCodes": codes}]});
     let mut world = world(json!({"parallelism": 2, "completions": 2, "podFailurePolicy": policy}));
@@ -409,8 +415,10 @@ fn job_fail_on_exit_code() {
 }
 
 /// With `backoffLimitPerIndex: 1`, an index fails after two failed pods, and the other indexes still succeed.
+///
+/// Conformance: `job-backoff-per-index`.
 #[test]
-fn job_backoff_per_index() {
+fn each_index_has_its_own_backoff_limit() {
     let mut world = world(indexed_spec(json!({"backoffLimitPerIndex": 1})));
     fail_odd_indexes(&mut world, 1);
     let status = status(&world);
@@ -468,8 +476,10 @@ fn the_failures_of_an_index_survive_the_eviction_of_its_pod() {
 }
 
 /// An exit code that matches a `FailIndex` rule fails the index without a retry.
+///
+/// Conformance: `job-fail-index`.
 #[test]
-fn job_fail_index() {
+fn an_exit_code_can_fail_an_index_without_a_retry() {
     let codes = json!({"operator": "In", "values": [42]});
     let policy = json!({"rules": [{"action": "FailIndex", "onExitCodes": codes}]});
     let spec = json!({"backoffLimitPerIndex": 1, "podFailurePolicy": policy});
@@ -480,8 +490,10 @@ fn job_fail_index() {
 }
 
 /// A Job fails once more than `maxFailedIndexes` indexes have failed.
+///
+/// Conformance: `job-max-failed-indexes`.
 #[test]
-fn job_max_failed_indexes() {
+fn a_job_fails_when_too_many_indexes_have_failed() {
     let spec = json!({"backoffLimitPerIndex": 0, "maxFailedIndexes": 0});
     let mut world = world(indexed_spec(spec));
     let name = active_by_index(&world)[&1].clone();
@@ -516,21 +528,25 @@ fn assert_success_policy(rule: Value, done: &[i32]) {
     assert_eq!(status(&world)["succeeded"], done.len());
 }
 
-/// A success policy that names all indexes is met when the last index succeeds.
+/// Conformance: `job-success-all`.
 #[test]
-fn job_success_all() {
+fn a_success_policy_for_all_indexes_is_met_when_the_last_index_succeeds() {
     assert_success_policy(json!({"succeededIndexes": "0-3"}), &[0, 1, 2, 3]);
 }
 
 /// A Job completes early once `succeededCount` indexes have succeeded.
+///
+/// Conformance: `job-success-count`.
 #[test]
-fn job_success_count() {
+fn a_job_completes_early_when_enough_indexes_have_succeeded() {
     assert_success_policy(json!({"succeededCount": 1}), &[2]);
 }
 
 /// A Job completes early once all of `succeededIndexes` have succeeded.
+///
+/// Conformance: `job-success-indexes`.
 #[test]
-fn job_success_indexes() {
+fn a_job_completes_early_when_the_named_indexes_have_succeeded() {
     assert_success_policy(json!({"succeededIndexes": "1,3"}), &[3, 1]);
 }
 

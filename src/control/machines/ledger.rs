@@ -30,7 +30,7 @@ fn month_of(now: Timestamp) -> String {
 /// One line of the ledger: this month's usage and cost of the machines of one size.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct MonthLine {
+pub struct SizeCosts {
     /// How many machines of this size run now.
     pub running: usize,
     /// Hours that machines of this size have run this month.
@@ -50,7 +50,7 @@ pub struct Ledger {
     /// The time up to which costs are counted.
     pub until: Timestamp,
     /// The costs by machine size.
-    pub sizes: BTreeMap<String, MonthLine>,
+    pub sizes: BTreeMap<String, SizeCosts>,
     /// The monthly budget, if the operator set one.
     #[serde(default)]
     pub budget: Option<f64>,
@@ -62,8 +62,8 @@ pub struct Ledger {
     #[serde(default)]
     pub last_month: Option<f64>,
     /// The ids of the running machines.
-    #[serde(default)]
-    pub on: BTreeSet<String>,
+    #[serde(rename = "on", default)]
+    pub running_ids: BTreeSet<String>,
 }
 
 impl Ledger {
@@ -125,7 +125,7 @@ impl Ledger {
             *self = Self {
                 month,
                 last_month: last_month_cost,
-                on: std::mem::take(&mut self.on),
+                running_ids: std::mem::take(&mut self.running_ids),
                 ..Self::default()
             };
         }
@@ -146,12 +146,12 @@ impl Ledger {
             line.cost += seconds / 3_600.0 * line.price;
             running_ids.insert(machine.id.clone());
         }
-        let no_longer_running = self.on.difference(&running_ids);
+        let no_longer_running = self.running_ids.difference(&running_ids);
         let evicted = no_longer_running.filter(|id| !stopped_by_leader.contains(*id));
         // The addition saturates, because a client may have written any number into the ConfigMap.
         self.evictions = self.evictions.saturating_add(evicted.count() as u64);
         self.interrupted_pod_minutes += interrupted_pods as f64 * seconds / 60.0;
-        self.on = running_ids;
+        self.running_ids = running_ids;
     }
 
     /// The request that stores the ledger.

@@ -502,7 +502,7 @@ fn the_number_of_evictions_does_not_overflow() {
     let mut ledger = Ledger {
         month: "2026-12".to_owned(),
         evictions: u64::MAX,
-        on: BTreeSet::from(["gone".to_owned()]),
+        running_ids: BTreeSet::from(["gone".to_owned()]),
         ..Ledger::default()
     };
     ledger.add(&MachineOptions::default(), &[], 0, &BTreeSet::new(), now);

@@ -291,8 +291,10 @@ fn tolerations_decide_when_a_pod_is_evicted() {
 }
 
 /// A client's taint evicts each pod after the pod's `tolerationSeconds`, unless the taint has been removed by then.
+///
+/// Conformance: `taint-evicts-on-time`, `taint-removed-in-time`.
 #[test]
-fn taint_evicts_on_time_and_taint_removed_in_time() {
+fn a_taint_evicts_a_pod_when_its_toleration_expires() {
     let mut world = world(&["n1"]);
     let toleration = |seconds: i64| json!([{"key": "full", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
     add_pod(&mut world, "a", toleration(5));

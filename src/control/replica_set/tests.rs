@@ -86,9 +86,9 @@ fn world_with_replication_controller() -> World {
     world
 }
 
-/// A ReplicationController adopts a matching pod that has no controller.
+/// Conformance: `rc-adopt`.
 #[test]
-fn rc_adopt() {
+fn a_replication_controller_adopts_a_matching_pod_without_a_controller() {
     let world = world_with_replication_controller();
     assert_eq!(world.names::<Pod>().len(), 2);
     let owner = world.get("pods/default/stray").unwrap()["metadata"]["ownerReferences"][0].clone();
@@ -101,9 +101,9 @@ fn rc_adopt() {
     assert_eq!(object["status"]["replicas"], 2);
 }
 
-/// A ReplicationController releases and replaces a pod whose labels no longer match.
+/// Conformance: `rc-release`.
 #[test]
-fn rc_release() {
+fn a_replication_controller_releases_and_replaces_a_pod_that_stops_matching() {
     let mut world = world_with_replication_controller();
     world.merge(
         "pods/default/stray",
@@ -189,8 +189,10 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
 }
 
 /// A ReplicaSet adopts a matching pod without a controller, and releases it when its labels no longer match.
+///
+/// Conformance: `replicaset-adopt-release`.
 #[test]
-fn replicaset_adopt_release() {
+fn a_replica_set_adopts_and_releases_pods_by_their_labels() {
     let mut world = World::new();
     world.create("pods", pod("stray", json!({"app": "web"})));
     world.create("pods", pod("other", json!({"app": "db"})));
@@ -220,8 +222,10 @@ fn replicaset_adopt_release() {
 }
 
 /// A ReplicaSet can be scaled up and given a new image. Only pods that are created afterwards get the new image.
+///
+/// Conformance: `replicaset-replace-patch`.
 #[test]
-fn replicaset_replace_patch() {
+fn a_replica_set_can_be_scaled_up_and_given_a_new_image() {
     let mut world = world(1);
     let store_key = "replicasets.apps/default/web";
     for (replicas, image) in [(2, "web:1"), (3, "web:2")] {

@@ -1,5 +1,4 @@
-//! Tests the order in which pods are created and deleted. A test named `statefulset_…` mirrors a test of Kubernetes'
-//! conformance suite, and is named after that test's id.
+//! Tests the order in which pods are created and deleted.
 
 use super::*;
 use crate::control::GarbageCollector;
@@ -71,9 +70,9 @@ fn live_pods(world: &World) -> Vec<String> {
     pods.map(|(key, _)| key.name).collect()
 }
 
-/// Pods are created and deleted one at a time, in the order of their ordinals.
+/// Conformance: `statefulset-ordered`.
 #[test]
-fn statefulset_ordered() {
+fn pods_are_created_and_deleted_one_at_a_time_by_ordinal() {
     let mut world = world(json!({}));
     for pod_count in 1..=3 {
         assert_eq!(
@@ -128,9 +127,9 @@ fn scaling_down_halts_while_a_pod_is_not_ready() {
     assert_eq!(live_pods(&world), ["db-0", "db-1"]);
 }
 
-/// With the policy `Parallel`, scaling does not wait for pods to become ready.
+/// Conformance: `statefulset-parallel`.
 #[test]
-fn statefulset_parallel() {
+fn parallel_scaling_does_not_wait_for_pods_to_become_ready() {
     let mut world = world(json!({"podManagementPolicy": "Parallel"}));
     assert_eq!(live_pods(&world).len(), 3);
     scale(&mut world, 5);
@@ -139,9 +138,9 @@ fn statefulset_parallel() {
     assert_eq!(live_pods(&world), ["db-0"]);
 }
 
-/// A failed pod is deleted, and is created again with the same name.
+/// Conformance: `statefulset-replaces-failed`.
 #[test]
-fn statefulset_replaces_failed() {
+fn a_failed_pod_is_created_again_with_the_same_name() {
     let mut world = world(json!({"replicas": 1}));
     world.run_pods();
     let uid = |world: &World| world.get("pods/default/db-0").unwrap()["metadata"]["uid"].clone();
@@ -155,8 +154,10 @@ fn statefulset_replaces_failed() {
 }
 
 /// A new template is rolled out one pod at a time. A return to the old template reuses the old revision.
+///
+/// Conformance: `statefulset-rolling`.
 #[test]
-fn statefulset_rolling() {
+fn a_new_template_is_rolled_out_one_pod_at_a_time() {
     let mut world = world(json!({}));
     run_to_completion(&mut world);
     let first_status = world.get(SET_KEY).unwrap()["status"].clone();
@@ -204,8 +205,10 @@ fn statefulset_rolling() {
 }
 
 /// Only the pods whose ordinal is at least `partition` get the new template.
+///
+/// Conformance: `statefulset-partition`.
 #[test]
-fn statefulset_partition() {
+fn a_partition_limits_an_update_to_the_higher_ordinals() {
     let strategy = json!({"rollingUpdate": {"partition": 2}});
     let mut world = world(json!({ "updateStrategy": strategy }));
     run_to_completion(&mut world);

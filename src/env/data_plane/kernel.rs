@@ -24,7 +24,7 @@ use tracing::{info, warn};
 
 use super::mode::{PodNetworkInfo, PodNetworkMode};
 use super::taken_ports::TakenPorts;
-use super::turn::WriterLock;
+use super::writer_lock::WriterLock;
 use super::{DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges};
 use crate::env::runtime::Gateway;
 

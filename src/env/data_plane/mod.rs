@@ -8,7 +8,7 @@
 mod kernel;
 pub mod mode;
 mod taken_ports;
-mod turn;
+mod writer_lock;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -93,7 +93,7 @@ pub(super) fn container_body(
     let host_config = HostConfig {
         network_mode: Some(sandbox_mode.clone()),
         ipc_mode: Some(ipc.to_owned()),
-        pid_mode: match &spec.beside {
+        pid_mode: match &spec.target_container_id {
             Some(target_id) => Some(format!("container:{target_id}")),
             None if spec.host_pid => Some("host".to_owned()),
             None => spec.share_processes.then_some(sandbox_mode),
@@ -186,8 +186,8 @@ fn log_config() -> HostConfigLogConfig {
 fn security_options(spec: &ContainerSpec) -> Vec<String> {
     let options = [
         ("no-new-privileges", spec.no_new_privileges),
-        ("seccomp=unconfined", spec.all_system_calls),
-        ("apparmor=unconfined", spec.without_app_armor),
+        ("seccomp=unconfined", spec.seccomp_unconfined),
+        ("apparmor=unconfined", spec.app_armor_unconfined),
     ];
     let chosen = options.into_iter().filter(|(_, is_chosen)| *is_chosen);
     chosen.map(|(option, _)| option.to_owned()).collect()
@@ -227,13 +227,13 @@ mod tests {
             host_pid: false,
             host_ipc: false,
             share_processes: false,
-            users: crate::agent::PodUsers::Host,
+            users: crate::agent::UserNamespaceMode::Host,
             ports: vec![port(8080, "TCP"), port(9090, "TCP"), port(8080, "UDP")],
             host_aliases: Vec::new(),
             domain: String::new(),
             resolver: crate::agent::Resolver::default(),
             sysctls: std::collections::BTreeMap::new(),
-            asks_cloud: false,
+            metadata_access: false,
             grace_seconds: 1,
         };
         let body = sandbox_body(&spec, "p", "scope", "pause", Vec::new());

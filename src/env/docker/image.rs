@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::pieces::TarStream;
+use super::tar_stream::TarStream;
 use crate::agent::render::fingerprint;
 
 /// How many bytes of an executable are read to find its loader. The headers and the loader's name are in the first

@@ -15,10 +15,10 @@ mod image;
 mod labels;
 mod log;
 mod network;
-mod pieces;
 mod self_image;
 mod start;
 mod states;
+mod tar_stream;
 mod usage;
 
 pub use image::Program;

@@ -16,8 +16,9 @@ pub(super) const ROOT_CGROUP: &str = "/kagero";
 /// weight becomes 39, while `system.slice` has 100. With cgroup v1 the two weights are equal. Pods still get all CPU
 /// time that the system leaves idle.
 const CPU_SHARES: u64 = 1_024;
-/// The memory that pods leave to the system, in bytes. It is twice the eviction threshold (`agent/supplies.rs`). A much
-/// larger reserve would keep the machine above that threshold, and pods would always be killed instead of evicted.
+/// The memory that pods leave to the system, in bytes. It is twice the eviction threshold
+/// (`agent/machine_resources.rs`). A much larger reserve would keep the machine above that threshold, and pods would
+/// always be killed instead of evicted.
 const MEMORY_RESERVE_BYTES: u64 = 200 << 20;
 /// The memory reserve is at most the machine's memory divided by this number. This matters only on small machines.
 const MEMORY_RESERVE_DIVISOR: u64 = 5;

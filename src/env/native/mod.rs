@@ -163,7 +163,7 @@ impl Inner {
         let sandboxes = containers.sandboxes().map_err(io::Error::other)?;
         let used_ranges = sandboxes
             .iter()
-            .filter_map(|sandbox| sandbox.description.first_user);
+            .filter_map(|sandbox| sandbox.description.first_host_id);
         let image_options = kagero_images::Options {
             mirrors: options.registry_mirrors.clone(),
             ..kagero_images::Options::default()

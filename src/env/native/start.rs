@@ -36,11 +36,11 @@ impl Inner {
         // Compute the host name first. If that failed after the allocation below, the range of user ids would leak.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
-            first_user: self
+            first_host_id: self
                 .users
                 .allocate(spec.users)
                 .map_err(SandboxError::Engine)?,
-            users: USER_IDS_PER_POD,
+            id_count: USER_IDS_PER_POD,
             hostname,
             host_network: spec.host_network,
             host_ipc: spec.host_ipc,
@@ -89,7 +89,7 @@ impl Inner {
     }
 
     fn release_user_range(&self, description: &SandboxDescription) {
-        if let Some(first) = description.first_user {
+        if let Some(first) = description.first_host_id {
             self.users.release(first);
         }
     }
@@ -175,7 +175,7 @@ impl Inner {
         if spec.host_pid {
             namespaces.pid = NamespaceChoice::Host;
         }
-        if let Some(target_id) = &spec.beside {
+        if let Some(target_id) = &spec.target_container_id {
             let state = self.containers.state(target_id).map_err(io::Error::other)?;
             let Some(State::Running { pid, .. }) = state else {
                 return Err(io::Error::other(format!(
@@ -216,8 +216,11 @@ impl Inner {
             privileged: spec.privileged,
             read_only_root: spec.read_only_root,
             no_new_privileges: spec.no_new_privileges,
-            unconfined_system_calls: spec.all_system_calls,
-            app_armor: self.app_armor.clone().filter(|_| !spec.without_app_armor),
+            unconfined_system_calls: spec.seccomp_unconfined,
+            app_armor: self
+                .app_armor
+                .clone()
+                .filter(|_| !spec.app_armor_unconfined),
             terminal: spec.tty,
             stdin: spec.stdin,
             namespaces,

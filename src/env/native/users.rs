@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use crate::agent::render::fingerprint;
-use crate::agent::{PodUsers, USER_IDS_PER_POD};
+use crate::agent::{USER_IDS_PER_POD, UserNamespaceMode};
 use crate::env::machine::kernel_at_least;
 use crate::env::runtime::RuntimeOptions;
 
@@ -52,11 +52,11 @@ impl UserRanges {
     ///
     /// Fails if all ranges are in use. There is no fallback to the host's ids, because the isolation of a pod must not
     /// depend on the number of other pods.
-    pub(super) fn allocate(&self, requested: PodUsers) -> Result<Option<u32>, String> {
+    pub(super) fn allocate(&self, requested: UserNamespaceMode) -> Result<Option<u32>, String> {
         if let Some(reason) = self.unsupported_reason {
             return requested.check_host_users_allowed(reason).map(|()| None);
         }
-        if requested == PodUsers::Host {
+        if requested == UserNamespaceMode::Host {
             return Ok(None);
         }
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
@@ -116,7 +116,7 @@ mod tests {
             used: Mutex::new([USER_IDS_PER_POD].into()),
             unsupported_reason: None,
         };
-        let allocate = || ranges.allocate(PodUsers::OwnIfPossible);
+        let allocate = || ranges.allocate(UserNamespaceMode::OwnIfPossible);
         let first_ids: BTreeSet<_> = (1..RANGES_MAX)
             .map(|_| allocate().unwrap().unwrap())
             .collect();
@@ -126,7 +126,7 @@ mod tests {
             "the ranges should be distinct"
         );
         assert!(allocate().unwrap_err().contains("lower --max-pods"));
-        assert_eq!(ranges.allocate(PodUsers::Host), Ok(None));
+        assert_eq!(ranges.allocate(UserNamespaceMode::Host), Ok(None));
         ranges.release(5 * USER_IDS_PER_POD);
         assert_eq!(allocate(), Ok(Some(5 * USER_IDS_PER_POD)));
     }

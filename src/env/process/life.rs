@@ -52,7 +52,7 @@ impl ProcessRuntime {
         ];
         let default_env = default_env.map(|(name, value)| (name.to_owned(), value));
         Ok(PlainCommand {
-            line: self.command_line(spec)?,
+            argv: self.command_line(spec)?,
             env: default_env.into_iter().chain(spec.env.clone()).collect(),
             working_dir: spec.working_dir.as_ref().map_or(root, PathBuf::from),
             user,

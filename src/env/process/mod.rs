@@ -333,7 +333,7 @@ impl ContainerRuntime for ProcessRuntime {
             .await
             .map_err(config_error)?;
         drop(start_guard);
-        let program = command.line[0].clone();
+        let program = command.argv[0].clone();
         let started = self.start(&directory, command, log).await;
         match started {
             Ok(started_at) => Ok(StartedContainer {

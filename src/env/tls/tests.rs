@@ -166,7 +166,7 @@ fn worker(seconds_ago: u64) -> TlsNetwork {
         token: "spot".to_owned(),
         nodes: vec!["spot-*".to_owned()],
         labels: BTreeMap::new(),
-        ends: None,
+        expires_at: None,
     });
     let request = JoinRequest {
         node: "spot-1".to_owned(),
@@ -215,13 +215,13 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
     assert_eq!((&*own.node, &*own.token), ("spot-1", "spot"));
     assert_eq!(
         role_seen_by_member(&worker(2 * 86_400)).await,
-        PeerRole::Stranger,
+        PeerRole::Unauthenticated,
         "a worker with an expired certificate should count as a stranger"
     );
     let token = JoinTokenIssuer::new(&secret(&["one"])).sign(&TokenScope::from(&*own));
     assert_eq!(
         role_seen_by_member(&worker_with_token(&token, None)).await,
-        PeerRole::Stranger
+        PeerRole::Unauthenticated
     );
 
     // `connect` accepts only members, so a member needs `connect_to_any` to reach a worker.
@@ -247,7 +247,7 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
         token: "spot".to_owned(),
         nodes: Vec::new(),
         labels: BTreeMap::new(),
-        ends: None,
+        expires_at: None,
     });
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
     let refused = exchange_bytes(&worker_with_token(&foreign_token, None), listener)
@@ -266,7 +266,7 @@ fn a_workers_certificate_is_not_valid_for_the_api() {
                     token: "t".to_owned(),
                     nodes: vec!["*".to_owned()],
                     labels: BTreeMap::new(),
-                    ends: None,
+                    expires_at: None,
                 },
                 &JoinRequest {
                     node: "admin".to_owned(),

@@ -130,11 +130,11 @@ pub(super) fn identify_peer(chain: Option<&[CertificateDer<'_>]>, now: SystemTim
         Some((Realm::Members, _)) => PeerRole::Member,
         Some((Realm::Workers, end_entity)) => {
             let worker = WorkerCertificate::parse(end_entity).filter(|worker| worker.is_valid(now));
-            worker.map_or(PeerRole::Stranger, |worker| {
+            worker.map_or(PeerRole::Unauthenticated, |worker| {
                 PeerRole::Worker(Rc::new(worker))
             })
         }
-        Some((Realm::Api, _)) | None => PeerRole::Stranger,
+        Some((Realm::Api, _)) | None => PeerRole::Unauthenticated,
     }
 }
 

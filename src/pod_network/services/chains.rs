@@ -13,7 +13,7 @@ use crate::netlink::nftables::{Field, Hook, HookPoint, Transaction, ValueType};
 use crate::slots::{ONE_SLOT_EACH_MAX, SLOTS_MAX, STICKY_SLOTS_MIN};
 
 /// The chain that is written last. If this chain exists, the table counts as loaded.
-pub const LAST_CHAIN: &str = "output_nobody";
+pub const LAST_CHAIN: &str = "refuse_output";
 /// Marks packets that arrived at a node port or an external address. They are masqueraded, so that the replies return
 /// through this node. kube-proxy uses the same bit, so software that works with kube-proxy also works here.
 const MASQUERADE_MARK: u32 = 0x4000;
@@ -126,7 +126,7 @@ pub fn is_from_outside() -> [Expression; 3] {
     ]
 }
 
-/// Adds the chains that the kernel calls. The chain `serve` looks up a connection's Service. The chain `nobody` refuses
+/// Adds the chains that the kernel calls. The chain `serve` looks up a connection's Service. The chain `refuse` refuses
 /// connections to ClusterIPs that have no endpoints.
 fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let family = range.family();
@@ -160,7 +160,7 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let to_range = compare_range(Part::Destination(family), equal, range, R0);
     let refuse_rule = [
         &to_range[..],
-        &[verdict(&Verdict::Goto("nobody".to_owned()))],
+        &[verdict(&Verdict::Goto("refuse".to_owned()))],
     ]
     .concat();
     let is_tcp = equal(R0, &[Protocol::Tcp.number()]);
@@ -175,11 +175,11 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
         .add_rule("output", &jump)
         .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100))
         .add_rule("postrouting", &masquerade_rule)
-        .add_chain("nobody", None)
-        .add_rule("nobody", &[meta(Meta::Protocol, R0), is_tcp, reset()])
-        .add_rule("nobody", &[reject(family)])
-        .add_chain("forward_nobody", hook("filter", HookPoint::Forward, 0))
-        .add_rule("forward_nobody", &refuse_rule)
+        .add_chain("refuse", None)
+        .add_rule("refuse", &[meta(Meta::Protocol, R0), is_tcp, reset()])
+        .add_rule("refuse", &[reject(family)])
+        .add_chain("refuse_forward", hook("filter", HookPoint::Forward, 0))
+        .add_rule("refuse_forward", &refuse_rule)
         .add_chain(LAST_CHAIN, hook("filter", HookPoint::Output, 0))
         .add_rule(LAST_CHAIN, &refuse_rule)
 }

@@ -138,9 +138,9 @@ fn a_port_may_belong_to_one_address_of_the_host() {
     );
 }
 
-/// Pods can use the same host port if they differ in the host's address or in the protocol.
+/// Conformance: `hostport-no-conflict`.
 #[test]
-fn hostport_no_conflict() {
+fn pods_can_share_a_host_port_if_address_or_protocol_differ() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
     let host_port_at = |address: [u8; 4], protocol| HostPort {

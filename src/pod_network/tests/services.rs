@@ -164,8 +164,10 @@ fn a_node_port_is_reached_from_outside_and_by_localhost() {
 }
 
 /// With session affinity, a client always reaches the same endpoint, at a ClusterIP and at a node port.
+///
+/// Conformance: `service-affinity-clusterip`, `service-affinity-nodeport`.
 #[test]
-fn service_affinity_clusterip_and_service_affinity_nodeport() {
+fn session_affinity_keeps_a_client_on_one_endpoint() {
     let mut node = Node::new();
     let node_port = Binding {
         address: None,

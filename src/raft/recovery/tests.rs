@@ -80,7 +80,7 @@ impl Case {
             id: id(number),
             contact: process.name.clone().into(),
             process: process.clone(),
-            recovers: false,
+            is_coordinating: false,
             summary,
         };
         self.reports.insert(process.address, report);
@@ -328,7 +328,7 @@ fn a_leader_reported_by_any_node_ends_the_attempt() {
     let mut summary = case.summary(1).clone();
     summary.hears_leader = true;
     case.add_report(22, process(2), Some(summary));
-    let expected = RecoveryRefused::LeaderLives {
+    let expected = RecoveryRefused::LeaderAlive {
         name: "n2".into(),
         epoch: 0,
     };
@@ -347,7 +347,7 @@ fn another_clusters_leader_does_not_matter() {
 #[test]
 fn a_second_concurrent_recovery_is_refused() {
     let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
-    case.report(4).recovers = true;
+    case.report(4).is_coordinating = true;
     let name = "n4".to_owned();
     assert_eq!(
         case.plan(),

@@ -3,21 +3,21 @@
 //! `UPDATE_GOLDENFILES=1 cargo nextest run raft::testing::scripts` replaces the expected output with the actual output.
 //! Review the changes before you commit them. These are the commands; numbers such as `1` name peers:
 //!
-//! - `cluster 1 2 3 [log_entries_kept=N] [log_bytes_kept=N] [append=N] [chunk=N] [window=N] [uncommitted=N]`: starts a
-//!   new cluster with these voters
-//! - `join 4`, `crash 3`, `unreachable 1 3` (peer 1 sees that peer 3's process is gone), `campaign 2` (peer 2's
-//!   election timeout ends)
-//! - `propose 1 a b`, `read 1`, `transfer 1 2`, `change 1 add=4 | remove=4 | voters="1 2 4"`
-//! - `deliver [from=1] [to=2] [turns=N]`: delivers the messages in flight, then the messages sent in response, until no
-//!   messages are left
-//! - `lose [from=1] [to=2]`, `double`, `reverse`: loses the messages in flight, duplicates them, or reverses their
-//!   order
-//! - `cut 1 2`: cuts the connection between two peers
-//! - `mend`: restores all connections
+//! - `start-cluster 1 2 3 [SETTING=N]…`: starts a new cluster with these voters. The settings are fields of [`Config`].
+//! - `join 4`, `crash 3`: starts or stops a peer
+//! - `report-unreachable 1 3`: tells peer 1 that peer 3's process is gone
+//! - `campaign 2`: ends peer 2's election timeout
+//! - `propose 1 a b`, `read 1`, `transfer-leadership 1 2`: sends this request to peer 1
+//! - `change-membership 1 add_learner=4 | remove_learner=4 | voters="1 2 4"`: asks peer 1 for this change
+//! - `deliver [from=1] [to=2] [rounds=N]`: delivers the messages in flight, then the messages sent in response, until
+//!   no messages are left or N rounds have passed
+//! - `lose-messages [from=1] [to=2]`, `duplicate-messages`, `reverse-messages`: changes the messages in flight
+//! - `disconnect 1 2`: cuts the connection between two peers
+//! - `reconnect-all`: restores all connections
 //! - `tick MS`: time passes in steps of 5 ms and peers act, but nothing is delivered
-//! - `run MS`: like `tick`, but every message is delivered at once; only events are shown
-//! - `status [1]`, `log 1`, `machine 1`, `counters 1`
-//! - `forge 2 epoch=1`: sends a message from another epoch to peer 2
+//! - `tick-and-deliver MS`: like `tick`, but every message is delivered at once; only events are shown
+//! - `print-status [1]`, `print-log 1`, `print-state-machine 1`, `print-counters 1`
+//! - `forge-message 2 epoch=1`: sends a message from another epoch to peer 2
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -46,28 +46,28 @@ impl Runner for Script {
         let mut args = command.consume_args();
         let mut out = String::new();
         match command.name.as_str() {
-            "cluster" => self.start_cluster(&mut args)?,
+            "start-cluster" => self.start_cluster(&mut args)?,
             "deliver" => self.deliver(&mut args, &mut out)?,
-            "lose" => {
+            "lose-messages" => {
                 let lost = self.take_by_arguments(&mut args)?;
                 writeln!(out, "lost {}", lost.len())?;
             }
-            "double" => self
+            "duplicate-messages" => self
                 .cluster
                 .in_flight
                 .extend(self.cluster.in_flight.clone()),
-            "reverse" => self.cluster.in_flight.make_contiguous().reverse(),
-            "cut" => {
+            "reverse-messages" => self.cluster.in_flight.make_contiguous().reverse(),
+            "disconnect" => {
                 let (a, b) = (peer_argument(&mut args)?, peer_argument(&mut args)?);
                 self.cluster.cut_connections.extend([(a, b), (b, a)]);
             }
-            "mend" => self.cluster.cut_connections.clear(),
-            "tick" | "run" => {
-                let should_deliver = command.name == "run";
+            "reconnect-all" => self.cluster.cut_connections.clear(),
+            "tick" | "tick-and-deliver" => {
+                let should_deliver = command.name == "tick-and-deliver";
                 self.advance_time(number_argument(&mut args)?, should_deliver);
             }
-            "status" => self.status(&mut args, &mut out)?,
-            "log" => {
+            "print-status" => self.print_status(&mut args, &mut out)?,
+            "print-log" => {
                 let log = &self.node(peer_argument(&mut args)?)?.raft.log;
                 let kept = (log.base() + 1..=log.last()).filter_map(|index| log.get(index));
                 writeln!(
@@ -77,11 +77,11 @@ impl Runner for Script {
                     crate::raft::show::entries(kept)
                 )?;
             }
-            "counters" => {
+            "print-counters" => {
                 let counters = self.node(peer_argument(&mut args)?)?.raft.counters();
                 writeln!(out, "{counters:#?}")?;
             }
-            "machine" => {
+            "print-state-machine" => {
                 let machine = &self.node(peer_argument(&mut args)?)?.machine;
                 let commands = machine.commands.join(&b' ');
                 let commands = String::from_utf8_lossy(&commands).into_owned();
@@ -108,10 +108,10 @@ impl Script {
         let settings = [
             ("log_entries_kept", &mut config.log_entries_kept),
             ("log_bytes_kept", &mut config.log_bytes_kept),
-            ("append", &mut config.append_bytes_max),
-            ("chunk", &mut config.snapshot_chunk_bytes),
-            ("window", &mut config.inflight_messages_max),
-            ("uncommitted", &mut config.uncommitted_bytes_max),
+            ("append_bytes_max", &mut config.append_bytes_max),
+            ("snapshot_chunk_bytes", &mut config.snapshot_chunk_bytes),
+            ("inflight_messages_max", &mut config.inflight_messages_max),
+            ("uncommitted_bytes_max", &mut config.uncommitted_bytes_max),
         ];
         for (name, setting) in settings {
             if let Some(value) = keyed_argument(args, name)? {
@@ -149,16 +149,16 @@ impl Script {
                 node.raft.leader = None;
                 Input::Tick
             }
-            "unreachable" => Input::Unreachable(peer_argument(args)?),
-            "transfer" => Input::Transfer(peer_argument(args)?),
+            "report-unreachable" => Input::Unreachable(peer_argument(args)?),
+            "transfer-leadership" => Input::Transfer(peer_argument(args)?),
             "propose" => {
                 let payloads = std::iter::from_fn(|| args.next_pos());
                 let payloads = payloads.map(|payload| Bytes::from(payload.to_owned()));
                 Input::Propose(self.new_tag(), payloads.collect())
             }
             "read" => Input::Read(self.new_tag()),
-            "change" => Input::Reconfigure(self.new_tag(), change_argument(args)?),
-            "forge" => Input::Message(forged_envelope(to, args)?),
+            "change-membership" => Input::Reconfigure(self.new_tag(), change_argument(args)?),
+            "forge-message" => Input::Message(forged_envelope(to, args)?),
             name => return Err(format!("no command {name}").into()),
         };
         self.cluster.step(to, input);
@@ -166,9 +166,9 @@ impl Script {
     }
 
     fn deliver(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> ScriptResult<()> {
-        let turns = keyed_argument(args, "turns")?.unwrap_or(usize::MAX);
+        let rounds = keyed_argument(args, "rounds")?.unwrap_or(usize::MAX);
         let filter = MessageFilter::parse(args)?;
-        for _ in 0..turns {
+        for _ in 0..rounds {
             let envelopes = self.take_matching(&filter);
             if envelopes.is_empty() {
                 break;
@@ -192,7 +192,11 @@ impl Script {
         }
     }
 
-    fn status(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> ScriptResult<()> {
+    fn print_status(
+        &mut self,
+        args: &mut ArgumentConsumer<'_>,
+        out: &mut String,
+    ) -> ScriptResult<()> {
         let selected = args.next_pos().map(str::parse).transpose()?;
         for (peer, node) in &self.cluster.nodes {
             if selected.is_none_or(|selected: u64| selected == peer.0) {
@@ -273,14 +277,14 @@ fn peer_argument(args: &mut ArgumentConsumer<'_>) -> ScriptResult<PeerId> {
 }
 
 fn change_argument(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Change> {
-    if let Some(added) = keyed_argument(args, "add")? {
+    if let Some(added) = keyed_argument(args, "add_learner")? {
         return Ok(Change::AddLearner(PeerId(added), contact(PeerId(added))));
     }
-    if let Some(removed) = keyed_argument(args, "remove")? {
+    if let Some(removed) = keyed_argument(args, "remove_learner")? {
         return Ok(Change::RemoveLearners([PeerId(removed)].into()));
     }
     let voters: String =
-        keyed_argument(args, "voters")?.ok_or("`change` needs add=, remove= or voters=")?;
+        keyed_argument(args, "voters")?.ok_or("needs add_learner=, remove_learner= or voters=")?;
     let voters = voters.split(' ').filter(|voter| !voter.is_empty());
     let voters: Result<_, _> = voters.map(|voter| voter.parse().map(PeerId)).collect();
     Ok(Change::SetVoters(voters?))

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::ValueType;
-use super::form::ListType;
 use super::set::FieldSet;
+use super::value_type::ListType;
 
 /// The changes to an object's fields.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::ValueType;
-use super::form::ListType;
 use super::set::{self, FieldSet};
+use super::value_type::ListType;
 
 /// Merges a configuration into an object, and returns the result.
 pub fn merge(object: &Value, config: &Value, value_type: ValueType<'_>) -> Value {

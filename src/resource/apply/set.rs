@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::ValueType;
-use super::form::ListType;
+use super::value_type::ListType;
 use crate::resource::limits::{CAUSE_BYTES_MAX, KEY_BYTES_MAX, without_middle};
 
 /// A node in a tree of fields.

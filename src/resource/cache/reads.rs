@@ -26,14 +26,17 @@ pub enum ReadTarget {
     /// All data that the pod's node produces itself, not only the pod's tokens. The other data are the pod's
     /// certificates, and what the pod needs from ClusterTrustBundles and its RuntimeClass (see `node_reads`). The key
     /// is the key of the pod.
-    Tokens(ObjectKey),
+    #[serde(rename = "Tokens")]
+    NodeGenerated(ObjectKey),
 }
 
 impl ReadTarget {
     /// The object's key.
     pub fn key(&self) -> &ObjectKey {
-        let (Self::ConfigMap(key) | Self::Secret(key) | Self::Claim(key) | Self::Tokens(key)) =
-            self;
+        let (Self::ConfigMap(key)
+        | Self::Secret(key)
+        | Self::Claim(key)
+        | Self::NodeGenerated(key)) = self;
         key
     }
 }
@@ -43,7 +46,7 @@ impl ReadTarget {
 struct UsedNames {
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
-    /// Whether the pod needs the data that [`ReadTarget::Tokens`] stands for.
+    /// Whether the pod needs the data that [`ReadTarget::NodeGenerated`] stands for.
     needs_data_from_node: bool,
 }
 
@@ -75,7 +78,7 @@ pub fn objects_read_by(pod: &Pod) -> BTreeSet<ReadTarget> {
     let name = pod.metadata.name.clone().unwrap_or_default();
     let tokens = names
         .needs_data_from_node
-        .then(|| ReadTarget::Tokens(key(name)));
+        .then(|| ReadTarget::NodeGenerated(key(name)));
     maps.chain(secrets).chain(claims).chain(tokens).collect()
 }
 

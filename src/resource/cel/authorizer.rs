@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::rights::{AuthzValue, Principal, Resource};
+use super::authz_value::{AuthzValue, Principal, Resource};
 use super::steps::Steps;
 use super::text::Text;
 use super::value::Val;

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Number, Value};
 
+use super::authz_value::AuthzValue;
 use super::duration::parse_duration;
-use super::rights::AuthzValue;
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use crate::resource::schema::quantity::Quantity;

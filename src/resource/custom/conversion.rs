@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{Resource, coerce};
-use crate::resource::outside::{Answer, Question, Server};
+use crate::resource::external_calls::{Answer, Question, Server};
 use crate::resource::schema::document;
 use crate::resource::schema::json::{copy_field, hash, non_empty_str, remove};
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::columns::Column;
 use super::conversion::ConversionWebhook;
 use super::cost;
-use super::rivals;
+use super::names;
 use super::structure::{Schema, SchemaParser};
 use crate::resource::fnv;
 
@@ -246,10 +246,10 @@ impl Definition {
     }
 
     /// All names of the kind: plural, singular, kind, list kind and short names.
-    pub fn names(&self) -> rivals::Names<'_> {
+    pub fn names(&self) -> names::Names<'_> {
         let names = [&self.plural, &self.singular, &self.kind, &self.list_kind];
         let short = self.short_names.iter().map(String::as_str);
-        rivals::Names::new(names.map(String::as_str), short)
+        names::Names::new(names.map(String::as_str), short)
     }
 
     /// The size of the definition's JSON, plus the memory of its schemas once they are parsed.

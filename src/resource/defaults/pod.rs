@@ -29,7 +29,7 @@ pub(crate) fn spec(spec: &mut Value) {
             default_requests_to_limits(&mut container["resources"]);
         }
     }
-    super::shared::default_requests(spec);
+    super::pod_resources::default_requests(spec);
 }
 
 /// Defaults for `PodTemplateSpec.spec`.

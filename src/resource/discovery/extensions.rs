@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use serde_json::{Value, json};
 
-use super::measured;
+use super::metrics_api;
 use crate::resource::custom::version_sort_key;
+use crate::resource::external_calls::decode_base64;
 use crate::resource::kinds::registry::served;
-use crate::resource::outside::decode_base64;
 use crate::store::{Record, Revision, View};
 
 /// The start of the store keys of all APIServices. The empty part between the slashes is the namespace.
@@ -22,7 +22,7 @@ pub const DEFAULT_PORT: u16 = 443;
 
 /// Whether Kagero serves this group itself. An APIService cannot delegate a built-in group to another server.
 pub fn is_built_in(group: &str) -> bool {
-    group == measured::GROUP || served().any(|kind| kind.group == group)
+    group == metrics_api::GROUP || served().any(|kind| kind.group == group)
 }
 
 /// An APIService that points to another server.

@@ -11,7 +11,7 @@ use super::super::limits::{
     DEPTH_MAX, PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_SHIFTED_ELEMENTS_MAX,
     PATCH_WRITTEN_VALUES_MAX, truncated,
 };
-use super::{PatchError, from_end};
+use super::{PatchError, negative_indexes};
 
 /// Applies a JSON patch, completely or not at all.
 pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {
@@ -26,7 +26,7 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     let mut patched = current.clone();
     let mut work = Work::default();
     for (index, operation) in patch.0.iter_mut().enumerate() {
-        from_end::resolve(&patched, operation);
+        negative_indexes::resolve(&patched, operation);
         allow_missing_field(&patched, operation);
         work.add(&patched, operation).map_err(|why| {
             let path = truncated(operation.path().as_str());

@@ -153,8 +153,10 @@ mod tests {
     }
 
     /// The token is mounted unless `automountServiceAccountToken` is false. The pod's value overrides the account's.
+    ///
+    /// Conformance: `serviceaccount-automount-optout`.
     #[test]
-    fn serviceaccount_automount_optout() {
+    fn a_pod_or_its_account_can_turn_off_the_token_mount() {
         let mut world = world_with_accounts(WITH_TOKENS);
         for (account, account_automount) in [("unset", true), ("yes", true), ("no", false)] {
             for automount in [None, Some(true), Some(false)] {

@@ -73,7 +73,7 @@ pub(super) fn convert(
         object["apiVersion"] = api_version.into();
         return Ok(object);
     };
-    let Some(answers) = &ctx.request.options.heard else {
+    let Some(answers) = &ctx.request.options.webhook_answers else {
         ctx.needs_webhook_call.set(true);
         return Err(Status::awaiting_webhook());
     };

@@ -9,7 +9,7 @@ use super::super::validate::Causes;
 use super::decode::{self, Decoded, ExpectedType};
 use super::update::{bump_generation, check_preconditions, require_resource_version};
 use super::{
-    Context, StoredObject, admission, apply, patch, read_by_all, unsupported_fields, webhooks,
+    Context, StoredObject, admission, apply, kind_limits, patch, unsupported_fields, webhooks,
 };
 
 /// Decodes the body of a PUT or PATCH as an object of the request's kind. The returned boolean is true if the request
@@ -78,7 +78,7 @@ pub(super) fn refuse_new_errors(
     // The total size of the kind is checked separately. Near the size limit, both objects would have this error, so the
     // comparison below would ignore it.
     let mut size_errors = Causes::default();
-    read_by_all::check(ctx, object, Some(stored), &mut size_errors);
+    kind_limits::check(ctx, object, Some(stored), &mut size_errors);
     if !size_errors.is_empty() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, &size_errors));
     }

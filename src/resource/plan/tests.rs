@@ -1,6 +1,7 @@
 //! Tests write requests against a real store: each test sends requests as a client would, and reads what is stored.
 
 mod admission;
+mod admission_work;
 mod create;
 mod custom;
 mod delete;
@@ -10,7 +11,6 @@ mod names;
 mod patch;
 mod pod_range;
 mod priority;
-mod products;
 mod registration;
 mod resize;
 mod services;

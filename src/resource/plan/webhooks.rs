@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::change::Change;
 use super::{Context, conversion, policies};
+use crate::resource::external_calls::Question;
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::limits::shorten_message;
-use crate::resource::outside::Question;
 use crate::resource::patch;
 use crate::resource::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status, Verb};
 use crate::resource::schema::json::{memory_bytes, non_empty_str};
@@ -271,7 +271,7 @@ enum CallState {
 impl Context<'_> {
     /// Whether webhooks and policies see the request.
     pub(super) fn is_subject_to_admission(&self) -> bool {
-        !self.request.is_internal() || self.request.options.heard.is_some()
+        !self.request.is_internal() || self.request.options.webhook_answers.is_some()
     }
 
     /// Adds a warning for the client, unless the request already has [`WARNINGS_MAX`] warnings.
@@ -389,7 +389,7 @@ impl Context<'_> {
         mut admission_request: Value,
         version: &str,
     ) -> CallState {
-        let Some(answers) = &self.request.options.heard else {
+        let Some(answers) = &self.request.options.webhook_answers else {
             self.needs_webhook_call.set(true);
             return CallState::Pending;
         };

@@ -32,7 +32,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // Even a small custom object may be expensive, depending on its schema.
     let is_custom = matches!(kind, Some(AnyKind::Custom(_)));
     // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
-    let is_subject_to_admission = !request.is_internal() || request.options.heard.is_some();
+    let is_subject_to_admission =
+        !request.is_internal() || request.options.webhook_answers.is_some();
     let needs_cel_evaluation = is_subject_to_admission
         && kind
             .as_ref()
@@ -41,7 +42,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let is_expensive = is_custom
         || needs_cel_evaluation
         // The object is copied for each webhook, and each answer may be large.
-        || request.options.heard.is_some()
+        || request.options.webhook_answers.is_some()
         || resource.group == ADMISSION_GROUP
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
     let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::container::check_port_number;
 use super::{Causes, check_name};
 use crate::resource::discovery::extensions::is_built_in;
-use crate::resource::outside::decode_base64;
+use crate::resource::external_calls::decode_base64;
 use crate::resource::request::names;
 use crate::resource::schema::json::non_empty_str;
 

@@ -13,7 +13,7 @@ use super::node::TAINT_EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
 use super::pod_dns;
-use super::shared;
+use super::pod_resources;
 use super::storage::check_claim_spec;
 use super::volume;
 use super::{Causes, check_labels, check_name, check_non_negative};
@@ -33,7 +33,7 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
     pod_certificate::check(spec, path, causes);
     let volumes = check_volumes(spec, path, causes);
     check_containers(spec, path, &volumes, causes);
-    shared::check(spec, path, causes);
+    pod_resources::check(spec, path, causes);
     check_one_of(
         spec,
         path,

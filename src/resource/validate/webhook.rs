@@ -8,7 +8,7 @@ use url::Url;
 use super::Causes;
 use super::container::check_port_number;
 use super::fields::{check_one_of, items_with_paths};
-use crate::resource::outside::decode_base64;
+use crate::resource::external_calls::decode_base64;
 use crate::resource::request::names;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;

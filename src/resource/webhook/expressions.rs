@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::remembered::ParseCache;
+use super::parse_cache::ParseCache;
 use crate::resource::cel::{Patterns, Program};
 use crate::store::View;
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::conditions::{self, Condition, StepBudget};
 use super::matching::{Matching, Target};
-use super::remembered::ParseCache;
+use super::parse_cache::ParseCache;
 use crate::resource::cel::{self, Program, Text, Val};
 use crate::resource::limits::DEPTH_MAX;
 use crate::resource::rbac::Authorizer;

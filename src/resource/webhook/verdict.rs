@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Hook;
-use crate::resource::outside::{Answer, decode_base64};
+use crate::resource::external_calls::{Answer, decode_base64};
 use crate::resource::request::Status;
 use crate::resource::schema::document;
 use crate::resource::schema::json::non_empty_str;

@@ -54,8 +54,9 @@ fn preemptions_of(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
+/// Conformance: `preemption-basic`.
 #[test]
-fn preemption_basic() {
+fn preemption_evicts_the_pod_with_the_lowest_priority() {
     // Both nodes are full. The pod with the lowest priority is evicted.
     let objects = [
         node("n1", "4", "8Gi"),
@@ -72,8 +73,9 @@ fn preemption_basic() {
     assert!(plan.bindings.is_empty());
 }
 
+/// Conformance: `preemption-replicasets`.
 #[test]
-fn preemption_replicasets() {
+fn preemption_evicts_only_as_many_pods_as_needed() {
     // Pods of priorities 1, 2 and 3 fill the node. The new pod evicts only the pods of priorities 1 and 2.
     let mut objects = vec![node("n1", "6", "8Gi")];
     for priority in 1..4 {

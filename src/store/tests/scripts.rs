@@ -26,8 +26,8 @@ fn scripts() {
 struct Script {
     store: Store,
     proposal_count: u64,
-    /// The view that the command `hold` has saved.
-    held_view: View,
+    /// The view that the command `save-view` has saved.
+    saved_view: View,
     snapshot: Option<Snapshot>,
 }
 
@@ -35,8 +35,8 @@ impl goldenscript::Runner for Script {
     type Command = ScriptLine;
 
     fn run(&mut self, line: &ScriptLine, context: &Context) -> Result<String, Box<dyn Error>> {
-        let view = if context.tags.contains("held") {
-            self.held_view.clone()
+        let view = if context.tags.contains("saved") {
+            self.saved_view.clone()
         } else {
             self.store.view()
         };
@@ -45,8 +45,8 @@ impl goldenscript::Runner for Script {
         match line.name.as_str() {
             // apply [id=N] [if=KEY@REVISION]... [put=KEY@VALUE | delete=KEY]...
             "apply" => out = self.apply(&mut args)?,
-            // bounds events=N bytes=N
-            "bounds" => {
+            // limit-history events=N bytes=N
+            "limit-history" => {
                 let bounds = HistoryBounds {
                     events_max: args.take_key("events").unwrap_or("1000").parse()?,
                     bytes_max: args.take_key("bytes").unwrap_or("1000000").parse()?,
@@ -66,8 +66,8 @@ impl goldenscript::Runner for Script {
                     writeln!(out, "{key} = {}", format_record(Some(record)))?;
                 }
             }
-            // hold: saves the current view; `get`, `range` and `status` read the saved view if they have the tag [held]
-            "hold" => self.held_view = view,
+            // save-view: with the tag [saved], later `get`, `range` and `status` commands read this view
+            "save-view" => self.saved_view = view,
             // history after=REVISION [PREFIX]
             "history" => {
                 let after = args.take_key("after").unwrap_or("0").parse()?;
@@ -78,9 +78,9 @@ impl goldenscript::Runner for Script {
                     writeln!(out, "{}", format_event(&event))?;
                 }
             }
-            // snapshot: takes a snapshot; restore: encodes that snapshot and restores the store from it
-            "snapshot" => self.snapshot = Some(self.store.snapshot()),
-            "restore" => {
+            // take-snapshot: keeps a snapshot; restore-snapshot: encodes that snapshot and restores the store from it
+            "take-snapshot" => self.snapshot = Some(self.store.snapshot()),
+            "restore-snapshot" => {
                 let snapshot = self.snapshot.as_ref().ok_or("no snapshot was taken")?;
                 self.store = Store::restore(&snapshot.encode())?;
                 let has_same_digest = self.store.view().digest() == snapshot.view().digest();

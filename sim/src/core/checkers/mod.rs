@@ -44,7 +44,7 @@ pub struct Violation {
     pub text: String,
 }
 
-/// Names of all properties, which are the names of their files. The exception is liveness, which `core/calm.rs` checks.
+/// Names of all properties, which are the names of their files. The exception is liveness (`core/liveness.rs`).
 pub const PROPERTIES: [&str; 18] = [
     "acknowledged",
     "append_only",

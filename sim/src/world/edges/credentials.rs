@@ -88,7 +88,7 @@ pub(crate) async fn secure_worker(
         token: "spot".to_owned(),
         nodes: vec!["n*".to_owned()],
         labels: BTreeMap::new(),
-        ends: None,
+        expires_at: None,
     });
     let token = JoinToken::parse(&token).expect("a newly signed token is valid");
     let join_request = JoinRequest {

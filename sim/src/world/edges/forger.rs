@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use async_trait::async_trait;
-use kagero::actors::protocol::node_messages::{PodNote, PodReport};
+use kagero::actors::protocol::node_messages::{PodEvent, PodReport};
 use kagero::actors::protocol::wire::{FromListener, ToLeader};
 use kagero::env::network::{BoxStream, Listener, Network, PeerRole, Remote};
 use serde_json::{Value, json};
@@ -119,9 +119,9 @@ async fn forward_with_forgeries(
         from.read_exact(&mut body).await?;
         let mut frames = header.to_be_bytes().to_vec();
         frames.extend(&body);
-        if let Ok(FromListener::Link(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
+        if let Ok(FromListener::Session(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
             for message in victim_pods().iter().flat_map(forged_messages) {
-                let forged_body = rmp_serde::to_vec_named(&FromListener::Link(message));
+                let forged_body = rmp_serde::to_vec_named(&FromListener::Session(message));
                 let forged_body = forged_body.map_err(io::Error::other)?;
                 frames.extend((forged_body.len() as u32).to_be_bytes());
                 frames.extend(forged_body);
@@ -148,7 +148,7 @@ fn forged_messages(pod: &Value) -> [ToLeader; 2] {
         status: status.to_string().into(),
         gone: false,
     };
-    let note = PodNote {
+    let event = PodEvent {
         namespace: text("namespace"),
         name: text("name"),
         uid: text("uid"),
@@ -156,5 +156,8 @@ fn forged_messages(pod: &Value) -> [ToLeader; 2] {
         reason: FORGED_REASON.to_owned(),
         message: FORGED_REASON.to_owned(),
     };
-    [ToLeader::Reports(vec![report]), ToLeader::Notes(vec![note])]
+    [
+        ToLeader::Reports(vec![report]),
+        ToLeader::PodEvents(vec![event]),
+    ]
 }

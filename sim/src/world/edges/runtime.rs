@@ -320,13 +320,13 @@ mod tests {
             host_pid: false,
             host_ipc: false,
             share_processes: false,
-            users: kagero::agent::PodUsers::Host,
+            users: kagero::agent::UserNamespaceMode::Host,
             ports: Vec::new(),
             host_aliases: Vec::new(),
             domain: String::new(),
             resolver: kagero::agent::Resolver::default(),
             sysctls: std::collections::BTreeMap::new(),
-            asks_cloud: false,
+            metadata_access: false,
             grace_seconds: 30,
         }
     }

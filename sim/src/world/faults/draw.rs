@@ -182,7 +182,7 @@ impl Generator {
             let (target, duration_ms) = (self.draw_target(), self.draw_duration());
             self.add(
                 at_ms,
-                Fault::Notice(*seconds),
+                Fault::TerminationNotice(*seconds),
                 target,
                 duration_ms,
                 Pattern::Single,
@@ -318,7 +318,7 @@ mod tests {
             let with_notices = draw(seed, &ScheduleShape::storm_with_notices(6));
             let other_faults = with_notices.faults().iter().copied();
             let other_faults =
-                other_faults.filter(|planned| !matches!(planned.fault, Fault::Notice(_)));
+                other_faults.filter(|other| !matches!(other.fault, Fault::TerminationNotice(_)));
             let without_notices = draw(seed, &ScheduleShape::storm(6));
             assert_eq!(Schedule::new(other_faults.collect()), without_notices);
             assert!(with_notices.len() > without_notices.len());

@@ -94,12 +94,12 @@ impl Injector {
     pub fn next(&mut self, now: Duration, world: &World) -> Option<DriverAction> {
         // Forget the notice of a machine that was lost meanwhile because of another fault.
         self.active.retain(|active| {
-            let is_notice = matches!(active.fault, Fault::Notice(_));
+            let is_notice = matches!(active.fault, Fault::TerminationNotice(_));
             !is_notice || world.cloud().is_announced(active.victims.first())
         });
         while let Some(index) = self.active.iter().position(|active| active.ends_at <= now) {
             let ended_fault = self.active.remove(index);
-            if matches!(ended_fault.fault, Fault::Notice(_)) {
+            if matches!(ended_fault.fault, Fault::TerminationNotice(_)) {
                 if let Some(action) = self.evict(ended_fault, now, world) {
                     return Some(action);
                 }
@@ -266,7 +266,7 @@ impl Injector {
         }
         let role = role_name(&machine, world);
         world.count(&format!("notice: taken away as {role}"), 1);
-        if notice_fault.fault == Fault::Notice(0) {
+        if notice_fault.fault == Fault::TerminationNotice(0) {
             let was_received = world.cloud().notice_received_at(&machine).is_some();
             world.count("notice: 0 s, heard", u64::from(was_received));
         }
@@ -349,7 +349,7 @@ fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
     let leader = leader(world);
     let is_leader = |name: &String| leader.as_ref() == Some(name);
     match fault {
-        Fault::Notice(seconds) => {
+        Fault::TerminationNotice(seconds) => {
             let role = role_name(victims.first(), world);
             world.count(&format!("notice: to {role}"), 1);
             world.count(&format!("notice: {seconds} s"), 1);
@@ -378,14 +378,14 @@ const fn millis(millis: u64) -> Duration {
 /// The time between a termination notice and the machine's termination; `None` for other faults.
 fn notice_period(planned: &PlannedFault, seed: u64) -> Option<Duration> {
     match planned.fault {
-        Fault::Notice(0) => {
+        Fault::TerminationNotice(0) => {
             let seed = seed ^ LATE_NOTICE_SEED_SALT ^ planned.at_ms.rotate_left(32);
             let mut rng = StdRng::seed_from_u64(seed);
             Some(millis(
                 rng.random_range(LATE_NOTICE_MS.0..=LATE_NOTICE_MS.1),
             ))
         }
-        Fault::Notice(seconds) => Some(Duration::from_secs(seconds.into())),
+        Fault::TerminationNotice(seconds) => Some(Duration::from_secs(seconds.into())),
         _ => None,
     }
 }
@@ -394,7 +394,7 @@ fn start_action(fault: Fault, victims: &Victims) -> DriverAction {
     let machine = victims.first().to_owned();
     match fault {
         Fault::Lose => DriverAction::LoseMachine(machine),
-        Fault::Notice(seconds) => {
+        Fault::TerminationNotice(seconds) => {
             DriverAction::Announce(machine, Duration::from_secs(seconds.into()))
         }
         Fault::Restart => DriverAction::RestartProcess(machine),
@@ -414,7 +414,7 @@ fn end_action(fault: Fault, victims: &Victims) -> DriverAction {
     match fault {
         Fault::Lose => DriverAction::ReturnMachine(machine),
         Fault::Restart => unreachable!("a restart has no duration"),
-        Fault::Notice(_) => unreachable!("a machine is taken away after its notice"),
+        Fault::TerminationNotice(_) => unreachable!("a machine is taken away after its notice"),
         Fault::CutOff | Fault::Mute | Fault::Deaf => DriverAction::Heal(machine),
         Fault::Slow(_) => DriverAction::Slow(machine, 0),
         Fault::Pause => DriverAction::Resume(machine),

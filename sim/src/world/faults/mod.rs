@@ -22,7 +22,7 @@ pub enum Fault {
     Lose,
     /// The machine's cloud announces its termination this many seconds ahead, and then the machine vanishes for the
     /// fault's duration.
-    Notice(u32),
+    TerminationNotice(u32),
     /// The machine's process dies and another starts in its place at once; its containers keep running. Has no
     /// duration.
     Restart,
@@ -163,7 +163,7 @@ impl Fault {
     pub fn name(self) -> &'static str {
         match self {
             Self::Lose => "lose",
-            Self::Notice(_) => "notice",
+            Self::TerminationNotice(_) => "notice",
             Self::Restart => "restart",
             Self::CutOff => "cut-off",
             Self::Mute => "mute",
@@ -178,7 +178,7 @@ impl Fault {
 
     /// Whether this fault may keep a voter from working.
     pub fn can_disable_voter(self) -> bool {
-        !matches!(self, Self::Skew { .. } | Self::Notice(_))
+        !matches!(self, Self::Skew { .. } | Self::TerminationNotice(_))
     }
 }
 

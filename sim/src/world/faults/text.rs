@@ -1,6 +1,8 @@
-//! Prints and parses schedules, e.g. `12340 lose leader 8200 single`, so that they can be given on the command line.
-//! The words of a fault are its start time, kind, target, duration and pattern. Faults are separated by `;` or line
-//! ends. Times are in milliseconds.
+//! Prints and parses fault schedules, so that they can be given on the command line.
+//!
+//! A fault is written as `START_MS KIND TARGET DURATION_MS PATTERN`. For example, `12340 lose leader 8200 single`
+//! means: after 12,340 ms, the leader's machine vanishes for 8,200 ms, and this fault is not part of a group of faults.
+//! Faults are separated by `;` or line ends.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,7 +21,7 @@ impl fmt::Display for Fault {
         let name = self.name();
         match self {
             Self::Slow(millis) => write!(f, "{name}:{millis}"),
-            Self::Notice(seconds) => write!(f, "{name}:{seconds}"),
+            Self::TerminationNotice(seconds) => write!(f, "{name}:{seconds}"),
             Self::Skew { percent, jump_ms } => write!(f, "{name}:{percent}:{jump_ms}"),
             _ => f.write_str(name),
         }
@@ -75,7 +77,7 @@ fn parse_fault(text: &str) -> Option<Fault> {
     let mut next_number = || words.next()?.parse::<i32>().ok();
     let fault = match name {
         "lose" => Fault::Lose,
-        "notice" => Fault::Notice(next_number()?.try_into().ok()?),
+        "notice" => Fault::TerminationNotice(next_number()?.try_into().ok()?),
         "restart" => Fault::Restart,
         "cut-off" => Fault::CutOff,
         "mute" => Fault::Mute,

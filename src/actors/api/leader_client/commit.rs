@@ -71,7 +71,7 @@ impl From<Commit> for Propose {
         Self {
             time_ms: commit.time_ms,
             term: Some(commit.term),
-            asked_before: commit.asked_before,
+            retry_planned_at: commit.retry_planned_at,
             transactions: transactions.map(|(id, t)| (Some(id), t)).collect(),
         }
     }
@@ -92,7 +92,7 @@ impl LeaderClient {
         let mut commit = Commit {
             term: 0, // Set for each call, when the leader is known.
             time_ms: self.clock.wall().as_millisecond(),
-            asked_before: None,
+            retry_planned_at: None,
             transactions: with_ids.collect(),
         };
         let mut outcomes = Outcomes::with_capacity(commit.transactions.len());
@@ -134,12 +134,12 @@ impl LeaderClient {
                 return Err(give_up_error());
             };
             commit.term = term;
-            commit.asked_before = unanswered_term.map(|_| planned_at);
+            commit.retry_planned_at = unanswered_term.map(|_| planned_at);
             let attempt = match leader {
                 LeaderLocation::Here => {
                     Attempt::Done(Ok(self.propose(commit.clone(), deadline).await))
                 }
-                LeaderLocation::At(contact) if contact.takes_commits => {
+                LeaderLocation::At(contact) if contact.supports_commit => {
                     self.forward_commit(contact.address, &commit, deadline)
                         .await
                 }

@@ -1,7 +1,7 @@
 //! [`PrefixLocks`]: lets a node plan only one write at a time for each kind that has a limit on all its objects.
 //!
 //! A transaction cannot require that no other object was added. So writes that are planned on the same state could
-//! exceed the limits of `resource/plan/read_by_all.rs` a thousand times. With these locks, only the writes of different
+//! exceed the limits of `resource/plan/kind_limits.rs` a thousand times. With these locks, only the writes of different
 //! nodes miss each other, and each node adds about one object too many.
 
 use std::cell::RefCell;

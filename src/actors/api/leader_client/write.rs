@@ -18,9 +18,9 @@ use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::workers::{LONG_BYTES_MIN, catch_panic};
+use crate::env::worker_threads::{LONG_BYTES_MIN, catch_panic};
 use crate::raft::{Rejected, Term};
-use crate::resource::plan::read_by_all::limited_prefix;
+use crate::resource::plan::kind_limits::limited_prefix;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, charged_namespace, plan_again, work_bytes};
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use crate::store::{Outcome, Revision, View};
@@ -170,7 +170,9 @@ impl LeaderClient {
         replies: &mut Replies,
     ) -> Result<(), Status> {
         let mut start = None;
-        if committer == Committer::AnyLeader && requests.iter().any(needs_newest_state) {
+        if committer == Committer::AnyLeader && requests.iter().any(deletes_collection) {
+            // On a stale copy of the state, the selector could miss objects whose creation was already acknowledged,
+            // and no precondition would detect that.
             min_revision = self.newest_view(committer, deadline).await?.revision();
         }
         let mut rounds = 0;
@@ -401,9 +403,7 @@ impl LeaderClient {
     }
 }
 
-/// Deleting a collection needs the newest state. On a stale copy, the selector could miss objects whose creation was
-/// already acknowledged, and no precondition would detect that.
-fn needs_newest_state(request: &Request) -> bool {
+fn deletes_collection(request: &Request) -> bool {
     matches!(request.verb, Verb::DeleteCollection { .. })
 }
 

@@ -229,7 +229,7 @@ async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id()
     let Call::Commit(original) = call else {
         panic!("{call:?}");
     };
-    assert_eq!((original.term, original.asked_before), (1, None));
+    assert_eq!((original.term, original.retry_planned_at), (1, None));
     let mut next_term = published(&[1, 2, 3], None);
     next_term.soft_state.term = 2;
     service.send(next_term.clone()).await.unwrap();
@@ -239,7 +239,7 @@ async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id()
     let Call::Commit(retry) = call else {
         panic!("{call:?}");
     };
-    assert_eq!((retry.term, retry.asked_before), (2, Some(0)));
+    assert_eq!((retry.term, retry.retry_planned_at), (2, Some(0)));
     assert_eq!(retry.transactions, original.transactions);
     let outcome = Outcome::Committed { revision: 7 };
     let answer = Ok(Answer::Committed(vec![Ok(outcome)]));
@@ -412,7 +412,7 @@ async fn a_write_fails_with_the_leaders_name_if_the_leader_runs_an_older_version
     let (service, _) = service(&TestNet::default());
     let mut publication = published(&[1, 2], Some(2));
     let old_version = crate::actors::protocol::wire::Contact {
-        takes_commits: false,
+        supports_commit: false,
         ..contact(2)
     };
     let configuration = Arc::make_mut(&mut publication.soft_state.configuration);
@@ -457,10 +457,10 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
         contact: contact(number),
         cluster: Some(published(&[1], None).soft_state.cluster),
         leader: Some(peer_address(leader)),
-        called: false,
-        bootstraps: false,
-        apis: vec![contact(1).api; members.len()],
-        replicas: Vec::new(),
+        contacted_by_leader: false,
+        is_bootstrapping: false,
+        api_addresses: vec![contact(1).api; members.len()],
+        peer_addresses: Vec::new(),
         members: members.iter().map(|n| PeerId((*n).into())).collect(),
     }
 }

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::MAPPING_BUDGET;
 use crate::control::{Controller, DEPENDENTS_MAX, WorkQueue};
-use crate::env::workers::catch_panic;
+use crate::env::worker_threads::catch_panic;
 use crate::resource::cache::Change;
 use crate::resource::{Cache, ObjectKey};
 
@@ -81,8 +81,8 @@ struct ControllerKeys {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ChangesMapped {
-    /// The host's `leadership` counter when the job began. If the counter has changed, this message is ignored.
-    pub(super) leadership: u64,
+    /// The host's `leadership_id` when the job began. If the id has changed, this message is ignored.
+    pub(super) leadership_id: u64,
     pub(super) mapped: MappedKeys,
 }
 

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use tokio::time::Instant;
 
 use crate::control::{Controller, Outcome};
-use crate::env::workers::catch_panic;
+use crate::env::worker_threads::catch_panic;
 use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
@@ -50,15 +50,15 @@ pub(super) struct Reconciled {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct RoundEnded {
-    /// The host's `leadership` counter when the round began. If the counter has changed, this message is ignored.
-    pub(super) leadership: u64,
+    /// The host's `leadership_id` when the round began. If the id has changed, this message is ignored.
+    pub(super) leadership_id: u64,
     pub(super) done: Vec<Reconciled>,
     /// Keys that did not fit into the time budget.
     pub(super) leftover_keys: VecDeque<(usize, ObjectKey)>,
 }
 
 /// Estimates the cost of scanning a cache, as a number of bytes to parse. This unit is used by
-/// [`WorkerThreads::run`](crate::env::workers::WorkerThreads::run).
+/// [`WorkerThreads::run`](crate::env::worker_threads::WorkerThreads::run).
 pub(super) fn scan_cost_bytes(cache: &Cache) -> usize {
     cache.len() * BYTES_PER_OBJECT
 }

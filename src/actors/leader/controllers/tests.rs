@@ -18,7 +18,7 @@ use crate::control::{
 };
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
-use crate::env::workers::{LONG_BYTES_MIN, WorkerThreads};
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::cache::Change;
 use crate::resource::{Cache, ObjectKey};
 
@@ -159,8 +159,10 @@ async fn an_event_says_why_a_pod_cannot_be_created() {
 }
 
 /// A ReplicationController has the condition `ReplicaFailure` while a quota prevents it from creating its pods.
+///
+/// Conformance: `rc-quota-failure`.
 #[actix::test]
-async fn rc_quota_failure() {
+async fn a_quota_that_blocks_pods_shows_as_a_replica_failure() {
     let leader = LeaderHandle::start();
     let object = |meta: Value, spec: Value| json!({"metadata": meta, "spec": spec});
     let metadata_of = |name: &str| json!({"name": name, "namespace": "default"});

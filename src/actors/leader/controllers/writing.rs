@@ -28,7 +28,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
 const CONCURRENT_WRITES_MAX: usize = 8;
 
-/// The memory limit for all writes that wait for webhooks. The writes of one key may take 16 MiB and wait for minutes.
+/// The memory limit for all writes that wait for webhooks. A limit is needed because one key alone can produce 16 MiB
+/// of writes, and a slow webhook can delay them for minutes.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// Each key may use this many bytes even if [`BACKLOG_BYTES_MAX`] is reached, so that a slow webhook does not stop
 /// other keys.
@@ -85,11 +86,12 @@ pub(super) struct AdmissionClient {
     cluster_view: watch::Receiver<Option<ClusterView>>,
 }
 
-/// The answer to a [`Submit`] of reconciled keys.
+/// The replies to a batch of writes that was submitted directly, without webhooks.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Submitted {
-    leadership: u64,
+    /// The host's `leadership_id` when the writes were sent. If the id has changed, this message is ignored.
+    leadership_id: u64,
     keys: Vec<KeyWrites>,
     replies: Vec<Result<Reply, Status>>,
 }
@@ -98,7 +100,8 @@ struct Submitted {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Admitted {
-    leadership: u64,
+    /// See [`Submitted::leadership_id`].
+    leadership_id: u64,
     writes: KeyWrites,
     /// The result of [`AdmissionBacklog::add`] for these writes.
     bytes: usize,
@@ -135,7 +138,8 @@ impl AdmissionClient {
             replies.extend(positions.into_iter().zip(direct_replies));
         }
         let with_webhooks = stream::iter(with_webhooks).map(async |(index, request)| {
-            // The closure would acquire a permit for the write. Controllers need none.
+            // The second argument limits how many writes of clients run at once. That limit does not apply to
+            // controllers, so this closure always succeeds.
             let reply = self.admission.write(request, async || Ok(())).await;
             (index, reply)
         });
@@ -225,11 +229,11 @@ impl ControllerHost {
         };
         writes.is_truncated |= requests.len() < writes.request_count;
         writes.request_count = requests.len();
-        let (leadership, me, submit) = (self.leadership, ctx.address(), self.submit.clone());
+        let (leadership_id, me, submit) = (self.leadership_id, ctx.address(), self.submit.clone());
         let write = async move {
             let replies = client.write(view, requests, submit).await;
             me.do_send(Admitted {
-                leadership,
+                leadership_id,
                 writes,
                 bytes,
                 replies,
@@ -248,12 +252,12 @@ impl ControllerHost {
         }
         leading.submits_in_flight += 1;
         let answer = self.submit.send(Submit(batch.requests));
-        let (leadership, keys, me) = (self.leadership, batch.keys, ctx.address());
+        let (leadership_id, keys, me) = (self.leadership_id, batch.keys, ctx.address());
         let wait = async move {
             // No answer means that the receiver's mailbox is closed, because the node is about to stop.
             let replies = answer.await.unwrap_or_default();
             me.do_send(Submitted {
-                leadership,
+                leadership_id,
                 keys,
                 replies,
             });
@@ -266,7 +270,7 @@ impl Handler<RoundEnded> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: RoundEnded, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_if_current(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership_id) else {
             return;
         };
         leading.reconciling = false;
@@ -293,7 +297,7 @@ impl Handler<Submitted> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: Submitted, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_if_current(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership_id) else {
             return;
         };
         leading.submits_in_flight -= 1;
@@ -312,7 +316,7 @@ impl Handler<Admitted> for ControllerHost {
     type Result = ();
 
     fn handle(&mut self, message: Admitted, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_if_current(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership_id) else {
             return;
         };
         leading.admission_backlog.remove(message.bytes);

@@ -28,16 +28,16 @@ pub(super) struct Readers(BTreeMap<ReadTarget, BTreeMap<String, usize>>);
 impl Readers {
     /// Records that one more pod on `node` reads these objects.
     pub(super) fn add_pod(&mut self, node: &str, reads: &BTreeSet<ReadTarget>) {
-        for read in reads {
-            let nodes = self.0.entry(read.clone()).or_default();
+        for target in reads {
+            let nodes = self.0.entry(target.clone()).or_default();
             *nodes.entry(node.to_owned()).or_default() += 1;
         }
     }
 
     /// Records that one pod on `node` no longer reads these objects.
     pub(super) fn remove_pod(&mut self, node: &str, reads: &BTreeSet<ReadTarget>) {
-        for read in reads {
-            let Some(nodes) = self.0.get_mut(read) else {
+        for target in reads {
+            let Some(nodes) = self.0.get_mut(target) else {
                 continue;
             };
             if let Some(pods) = nodes.get_mut(node) {
@@ -47,19 +47,19 @@ impl Readers {
                 }
             }
             if nodes.is_empty() {
-                self.0.remove(read);
+                self.0.remove(target);
             }
         }
     }
 
     /// The nodes that have a pod which reads the object.
-    pub(super) fn nodes_reading(&self, read: &ReadTarget) -> impl Iterator<Item = &String> {
-        self.0.get(read).into_iter().flat_map(BTreeMap::keys)
+    pub(super) fn nodes_reading(&self, target: &ReadTarget) -> impl Iterator<Item = &String> {
+        self.0.get(target).into_iter().flat_map(BTreeMap::keys)
     }
 
-    fn is_read_on(&self, node: &str, read: &ReadTarget) -> bool {
+    fn is_read_on(&self, node: &str, target: &ReadTarget) -> bool {
         self.0
-            .get(read)
+            .get(target)
             .is_some_and(|nodes| nodes.contains_key(node))
     }
 }
@@ -86,17 +86,18 @@ impl SentObjects {
         cache: &Cache,
     ) -> Vec<WireMap> {
         let mut updates = Vec::new();
-        for read in reads {
-            let version = object_version(cache, &read).filter(|_| readers.is_read_on(node, &read));
-            if self.0.get(&read) == version.as_ref() {
+        for target in reads {
+            let version =
+                object_version(cache, &target).filter(|_| readers.is_read_on(node, &target));
+            if self.0.get(&target) == version.as_ref() {
                 continue;
             }
-            let object = version.as_ref().and_then(|_| object_json(cache, &read));
+            let object = version.as_ref().and_then(|_| object_json(cache, &target));
             match version {
-                Some(version) => drop(self.0.insert(read.clone(), version)),
-                None => drop(self.0.remove(&read)),
+                Some(version) => drop(self.0.insert(target.clone(), version)),
+                None => drop(self.0.remove(&target)),
             }
-            updates.push(WireMap { read, object });
+            updates.push(WireMap { target, object });
         }
         updates
     }
@@ -104,11 +105,11 @@ impl SentObjects {
 
 /// An object's version, if the object exists. This function runs for each change of a pod, so it copies no object. The
 /// version of a claim combines the versions of its volume and of the volume's login Secret.
-fn object_version(cache: &Cache, read: &ReadTarget) -> Option<String> {
-    match read {
+fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
+    match target {
         ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.0),
         ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.0),
-        ReadTarget::Tokens(_) => None,
+        ReadTarget::NodeGenerated(_) => None,
         ReadTarget::Claim(key) => {
             let volume = bound_volume(cache, key)?;
             let version = volume.metadata.resource_version.clone().unwrap_or_default();
@@ -122,11 +123,11 @@ fn object_version(cache: &Cache, read: &ReadTarget) -> Option<String> {
 
 /// An object's JSON, if the object exists. For a claim, this is the JSON of the bound volume, with only the fields that
 /// a node needs to mount the volume.
-fn object_json(cache: &Cache, read: &ReadTarget) -> Option<Bytes> {
-    match read {
+fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
+    match target {
         ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
         ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.1),
-        ReadTarget::Tokens(_) => None,
+        ReadTarget::NodeGenerated(_) => None,
         ReadTarget::Claim(key) => {
             let stored = bound_volume(cache, key)?;
             let spec = stored.spec.as_ref().map(|spec| PersistentVolumeSpec {
@@ -212,8 +213,8 @@ mod tests {
     #[test]
     fn an_object_is_sent_once_and_again_when_it_has_changed() {
         let key = ObjectKey::new("default", "m");
-        let read = ReadTarget::ConfigMap(key.clone());
-        let reads = BTreeSet::from([read.clone()]);
+        let target = ReadTarget::ConfigMap(key.clone());
+        let reads = BTreeSet::from([target.clone()]);
         let mut readers = Readers::default();
         let mut sent = SentObjects::default();
         let mut world = World::new();
@@ -251,7 +252,7 @@ mod tests {
     #[test]
     fn a_claim_is_sent_as_its_volume_once_both_are_bound() {
         let mut world = World::new();
-        let read = ReadTarget::Claim(ObjectKey::new("default", "data"));
+        let target = ReadTarget::Claim(ObjectKey::new("default", "data"));
         let modes = json!(["ReadWriteOnce"]);
         let spec = json!({"accessModes": modes, "resources": {"requests": {"storage": "1"}}, "volumeName": "v"});
         let meta = json!({"name": "data", "namespace": "default"});
@@ -265,12 +266,12 @@ mod tests {
             "persistentvolumes",
             json!({"metadata": {"name": "v"}, "spec": spec}),
         );
-        assert!(object_json(&world.cache, &read).is_none());
+        assert!(object_json(&world.cache, &target).is_none());
         let bound = json!({"status": {"phase": "Bound"}});
         world.merge("persistentvolumeclaims/default/data", bound);
         let version_and_attributes = |world: &World| {
-            let version = object_version(&world.cache, &read).unwrap();
-            let json = object_json(&world.cache, &read).unwrap();
+            let version = object_version(&world.cache, &target).unwrap();
+            let json = object_json(&world.cache, &target).unwrap();
             let volume: serde_json::Value = serde_json::from_slice(&json).unwrap();
             assert!(
                 volume["spec"]["capacity"].is_null(),
@@ -290,7 +291,7 @@ mod tests {
         let secret = ObjectKey::new("admins", "login");
         assert_eq!(
             claims_needing_secret(&world.cache, &secret),
-            std::slice::from_ref(&read)
+            std::slice::from_ref(&target)
         );
         let (new_version, attributes) = version_and_attributes(&world);
         assert_eq!(

@@ -77,8 +77,8 @@ impl LeaderState {
         WireAssignment {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
             pod: json.into(),
-            fresh: self.has_never_run(pod),
-            seal: bytes::Bytes::new(),
+            never_ran: self.has_never_run(pod),
+            signature: bytes::Bytes::new(),
         }
     }
 

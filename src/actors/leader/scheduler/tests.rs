@@ -199,8 +199,10 @@ async fn at_most_two_plans_are_in_flight_and_all_pods_are_bound() {
 
 /// A critical pod evicts a pod with a lower priority, and the evicted pod gets the condition `DisruptionTarget`. The
 /// evicted pod has a finalizer, so that it is still visible after its eviction.
+///
+/// Conformance: `preemption-critical`, `preemption-condition`.
 #[actix::test]
-async fn preemption_critical_and_preemption_condition() {
+async fn a_critical_pod_preempts_a_pod_with_a_lower_priority() {
     let leader = leader_with_nodes(&["n1"]).await;
     leader.connect(&start_scheduler(&leader)).await;
     let resources = json!({"requests": {"cpu": "6"}});
@@ -243,8 +245,10 @@ async fn preemption_critical_and_preemption_condition() {
 
 /// The scheduler counts the overhead of a pod's RuntimeClass. The node has 8 CPUs. Each pod of the RuntimeClass `heavy`
 /// uses 3 CPUs more than it requests, so the pod `big` does not fit.
+///
+/// Conformance: `runtimeclass-overhead`, `runtimeclass-no-overhead`.
 #[actix::test]
-async fn runtimeclass_overhead_and_runtimeclass_no_overhead() {
+async fn the_scheduler_counts_the_overhead_of_a_runtime_class() {
     let leader = leader_with_nodes(&["n1"]).await;
     let class = |name: &str| json!({"metadata": {"name": name}, "handler": "runc"});
     let mut heavy = class("heavy");

@@ -21,7 +21,7 @@ pub(super) async fn send_frames(
 ) {
     while let Some(frames) = messages.recv().await {
         for frame in frames {
-            match outbox.send_when_ready(&FromDialler::Link(frame)).await {
+            match outbox.send_when_ready(&FromDialler::Session(frame)).await {
                 Ok(()) => {}
                 // This should not happen, because stored objects are smaller than a frame. Skip this frame, so that
                 // the node still receives the others.
@@ -50,7 +50,7 @@ pub(super) fn split_into_frames(
         .map(ToNode::Maps);
     let mut pods = split_by_size(upsert, |assignment| assignment.pod.len());
     let last_part = pods.pop().unwrap_or_default();
-    let parts = maps.chain(pods.into_iter().map(ToNode::Part));
+    let parts = maps.chain(pods.into_iter().map(ToNode::AssignPart));
     let mut frames = Vec::new();
     for (index, part) in parts.enumerate() {
         if index % FRAMES_BETWEEN_POLLS == FRAMES_BETWEEN_POLLS - 1 {

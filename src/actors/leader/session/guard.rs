@@ -155,7 +155,7 @@ impl WorkerGuard {
             self.pods.remove(uid);
         }
         for assignment in upsert {
-            assignment.seal = self.seals.seal(&self.node, &assignment.pod).into();
+            assignment.signature = self.seals.seal(&self.node, &assignment.pod).into();
             if let Ok(PodHeader { metadata }) = serde_json::from_slice(&assignment.pod) {
                 let key = ObjectKey::new(metadata.namespace, metadata.name);
                 self.pods.insert(assignment.uid.clone(), key);
@@ -181,7 +181,7 @@ impl WorkerGuard {
     }
 
     fn has_valid_seal(&self, held: &HeldPod) -> bool {
-        self.seals.verify(&held.seal, &self.node, &held.pod)
+        self.seals.verify(&held.signature, &self.node, &held.pod)
     }
 
     /// Adds the size of a pod from an earlier epoch to the total. Returns whether the pod is within the size limits.
@@ -222,12 +222,12 @@ impl WorkerGuard {
     pub(super) fn filter(&mut self, message: ToLeader) -> ToLeader {
         let received_count = entry_count(&message);
         let accepted = match message {
-            ToLeader::Holds(mut pods) => {
+            ToLeader::HeldPods(mut pods) => {
                 pods.retain(|pod| self.has_valid_seal(pod) && self.add_to_held_bytes(pod));
                 for pod in &mut pods {
                     self.addresses.sanitize_pod_status(&mut pod.status);
                 }
-                ToLeader::Holds(pods)
+                ToLeader::HeldPods(pods)
             }
             ToLeader::Reports(mut reports) => {
                 reports.retain(|pod| self.is_assigned(&pod.uid, &pod.namespace, &pod.name));
@@ -238,9 +238,9 @@ impl WorkerGuard {
                 }
                 ToLeader::Reports(reports)
             }
-            ToLeader::Notes(mut notes) => {
-                notes.retain(|pod| self.is_assigned(&pod.uid, &pod.namespace, &pod.name));
-                ToLeader::Notes(notes)
+            ToLeader::PodEvents(mut events) => {
+                events.retain(|pod| self.is_assigned(&pod.uid, &pod.namespace, &pod.name));
+                ToLeader::PodEvents(events)
             }
             ToLeader::Opened(description) if !self.is_open => {
                 self.is_open = true;
@@ -250,7 +250,7 @@ impl WorkerGuard {
             ToLeader::Opened(description) | ToLeader::Alive(description) => {
                 ToLeader::Alive(self.sanitize(description))
             }
-            ToLeader::Refused(_) | ToLeader::Evicting(_) => message,
+            ToLeader::Refused(_) | ToLeader::TerminationNotice(_) => message,
         };
         let dropped = received_count - entry_count(&accepted);
         if dropped > 0 {
@@ -273,9 +273,9 @@ fn truncate_text(text: &mut String) {
 
 fn entry_count(message: &ToLeader) -> usize {
     match message {
-        ToLeader::Holds(pods) => pods.len(),
+        ToLeader::HeldPods(pods) => pods.len(),
         ToLeader::Reports(reports) => reports.len(),
-        ToLeader::Notes(notes) => notes.len(),
+        ToLeader::PodEvents(events) => events.len(),
         _ => 0,
     }
 }
@@ -286,7 +286,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::actors::protocol::node_messages::{PodNote, PodReport};
+    use crate::actors::protocol::node_messages::{PodEvent, PodReport};
 
     fn guard(node: &str) -> WorkerGuard {
         let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
@@ -298,8 +298,8 @@ mod tests {
         WireAssignment {
             uid: uid.to_owned(),
             pod: pod.to_string().into(),
-            fresh: false,
-            seal: bytes::Bytes::new(),
+            never_ran: false,
+            signature: bytes::Bytes::new(),
         }
     }
 
@@ -325,7 +325,7 @@ mod tests {
             panic!("the filter must keep the message's variant");
         };
         assert_eq!(accepted, reports[..1]);
-        let notes = pods.map(|(uid, name)| PodNote {
+        let events = pods.map(|(uid, name)| PodEvent {
             namespace: "a".to_owned(),
             name: name.to_owned(),
             uid: uid.to_owned(),
@@ -333,10 +333,11 @@ mod tests {
             reason: String::new(),
             message: String::new(),
         });
-        let ToLeader::Notes(accepted) = guard.filter(ToLeader::Notes(notes.to_vec())) else {
+        let ToLeader::PodEvents(accepted) = guard.filter(ToLeader::PodEvents(events.to_vec()))
+        else {
             panic!("the filter must keep the message's variant");
         };
-        assert_eq!(accepted, notes[..1]);
+        assert_eq!(accepted, events[..1]);
     }
 
     #[test]
@@ -348,7 +349,7 @@ mod tests {
             uid: assigned.uid,
             pod: assigned.pod,
             status: bytes::Bytes::new(),
-            seal: assigned.seal,
+            signature: assigned.signature,
         };
         let forged = HeldPod {
             pod: json!({ "spec": { "volumes": [{ "secret": { "secretName": "db" } }] } })
@@ -357,7 +358,7 @@ mod tests {
             ..held.clone()
         };
         let filter =
-            |node: &str, pod: &HeldPod| guard(node).filter(ToLeader::Holds(vec![pod.clone()]));
+            |node: &str, pod: &HeldPod| guard(node).filter(ToLeader::HeldPods(vec![pod.clone()]));
         assert_eq!(entry_count(&filter("spot-1", &held)), 1);
         assert_eq!(entry_count(&filter("spot-1", &forged)), 0);
         assert_eq!(
@@ -384,9 +385,9 @@ mod tests {
             uid: assigned.uid,
             pod: assigned.pod,
             status: vec![b' '; STATUS_BYTES_MAX].into(),
-            seal: assigned.seal,
+            signature: assigned.signature,
         };
-        let accepted = entry_count(&guard.filter(ToLeader::Holds(vec![held; 100])));
+        let accepted = entry_count(&guard.filter(ToLeader::HeldPods(vec![held; 100])));
         assert!((1..=HELD_BYTES_MAX / STATUS_BYTES_MAX).contains(&accepted));
         let long = NodeDescription {
             os_image: "a".repeat(1 << 20),

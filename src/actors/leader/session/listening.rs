@@ -27,7 +27,7 @@ pub(super) async fn listen(
     let mut limiter = RateLimiter::new();
     let reason = loop {
         match inbox.next().await {
-            Some(Ok(FromListener::Link(message))) => {
+            Some(Ok(FromListener::Session(message))) => {
                 let cost = message_cost(&message);
                 session.do_send(Received(message));
                 if is_worker {
@@ -45,7 +45,7 @@ pub(super) async fn listen(
 /// Returns the cost of a message for the rate limit: 1 for a small message, and more for a large message.
 fn message_cost(message: &ToLeader) -> u32 {
     let bytes: usize = match message {
-        ToLeader::Holds(pods) => pods
+        ToLeader::HeldPods(pods) => pods
             .iter()
             .map(|pod| ENTRY_BYTES + pod.pod.len() + pod.status.len())
             .sum(),
@@ -53,12 +53,12 @@ fn message_cost(message: &ToLeader) -> u32 {
             .iter()
             .map(|pod| ENTRY_BYTES + pod.status.len())
             .sum(),
-        ToLeader::Notes(notes) => notes.len() * ENTRY_BYTES,
+        ToLeader::PodEvents(events) => events.len() * ENTRY_BYTES,
         ToLeader::Opened(description) | ToLeader::Alive(description) => {
             let containers = description.usage.iter().map(|pod| 1 + pod.containers.len());
             (containers.sum::<usize>() + description.addresses.len()) * ENTRY_BYTES
         }
-        ToLeader::Refused(_) | ToLeader::Evicting(_) => 0,
+        ToLeader::Refused(_) | ToLeader::TerminationNotice(_) => 0,
     };
     1 + (bytes / MESSAGE_BYTES) as u32
 }

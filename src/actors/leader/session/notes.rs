@@ -1,23 +1,23 @@
-//! Writes an Event for each note (a short message about a pod) that a node sends. A note is lost if the leader changes
-//! before the Event is written. The loss is acceptable, because an Event is only a hint for people.
+//! Writes the Events that a node sends about its pods. An Event is lost if the leader changes before the Event is
+//! written. The loss is acceptable, because an Event is only a hint for people.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::NodeSession;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::protocol::node_messages::PodNote;
+use crate::actors::protocol::node_messages::PodEvent;
 use crate::control::{EventSource, Level, event};
 
 impl NodeSession {
-    /// Writes an Event for each note. Skips the note if its pod has already had too many Events.
-    pub(super) fn write_events(&mut self, notes: Vec<PodNote>) {
+    /// Writes the Events. Skips an Event if its pod has already had too many Events.
+    pub(super) fn write_events(&mut self, pod_events: Vec<PodEvent>) {
         let wall = self.deps.clock.wall();
         let mut events = Vec::new();
-        for note in notes.into_iter().take(SUBMIT_REQUESTS_MAX) {
+        for pod_event in pod_events.into_iter().take(SUBMIT_REQUESTS_MAX) {
             let meta = ObjectMeta {
-                name: Some(note.name),
-                namespace: Some(note.namespace),
-                uid: Some(note.uid),
+                name: Some(pod_event.name),
+                namespace: Some(pod_event.namespace),
+                uid: Some(pod_event.uid),
                 ..ObjectMeta::default()
             };
             let source = EventSource {
@@ -26,7 +26,7 @@ impl NodeSession {
                 kind: "Pod",
                 meta: &meta,
             };
-            let level = if note.is_warning {
+            let level = if pod_event.is_warning {
                 Level::Warning
             } else {
                 Level::Normal
@@ -35,8 +35,8 @@ impl NodeSession {
             events.push(event(
                 source,
                 level,
-                &note.reason,
-                &note.message,
+                &pod_event.reason,
+                &pod_event.message,
                 wall,
                 entropy,
             ));

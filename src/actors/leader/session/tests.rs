@@ -97,8 +97,8 @@ async fn accept(listener: &mut Box<dyn Listener>) -> AcceptedConnection {
 async fn receive(node: &mut AcceptedConnection) -> ToNode {
     loop {
         match node.inbox.next().await {
-            Some(Ok(FromDialler::Link(ToNode::Poll))) => {}
-            Some(Ok(FromDialler::Link(to_node))) => return to_node,
+            Some(Ok(FromDialler::Session(ToNode::Poll))) => {}
+            Some(Ok(FromDialler::Session(to_node))) => return to_node,
             other => panic!("{other:?}"),
         }
     }
@@ -108,8 +108,8 @@ fn pod(uid: usize, bytes: usize) -> WireAssignment {
     WireAssignment {
         uid: uid.to_string(),
         pod: vec![0; bytes].into(),
-        fresh: false,
-        seal: bytes::Bytes::new(),
+        never_ran: false,
+        signature: bytes::Bytes::new(),
     }
 }
 
@@ -162,7 +162,7 @@ async fn an_assignment_larger_than_a_frame_is_sent_in_parts() {
     let mut received = Vec::new();
     loop {
         match receive(&mut node).await {
-            ToNode::Part(part) => received.extend(part),
+            ToNode::AssignPart(part) => received.extend(part),
             ToNode::Assign { full, upsert, .. } => {
                 assert!(full);
                 received.extend(upsert);
@@ -197,7 +197,7 @@ async fn a_pod_too_large_for_a_frame_does_not_end_the_session() {
 }
 
 async fn send(node: &AcceptedConnection, message: ToLeader) {
-    let frame = FromListener::Link(message);
+    let frame = FromListener::Session(message);
     node.outbox.send_when_ready(&frame).await.unwrap();
 }
 
@@ -307,7 +307,7 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
         let node: k8s_openapi::api::core::v1::Node = serde_json::from_value(node.clone()).unwrap();
         crate::resource::cache::nodes::termination_notice_of(&node)
     };
-    send(&node, ToLeader::Evicting(Some(30_000))).await;
+    send(&node, ToLeader::TerminationNotice(Some(30_000))).await;
     let stored_nodes = leader
         .wait_for("nodes/", 1, |n| notice_of(n).is_some())
         .await;
@@ -315,14 +315,14 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
     let notice_period = first.deadline.duration_since(first.since);
     assert_eq!(notice_period.as_millis(), 30_000);
     // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
-    send(&node, ToLeader::Evicting(Some(29_000))).await;
-    send(&node, ToLeader::Evicting(Some(120_000))).await;
+    send(&node, ToLeader::TerminationNotice(Some(29_000))).await;
+    send(&node, ToLeader::TerminationNotice(Some(120_000))).await;
     let has_moved =
         |node: &Value| notice_of(node).is_some_and(|new| new.deadline != first.deadline);
     let stored_nodes = leader.wait_for("nodes/", 1, has_moved).await;
     let later = notice_of(&stored_nodes[0]).unwrap().deadline;
     assert!(later.duration_since(first.deadline).as_secs() > 80);
-    send(&node, ToLeader::Evicting(None)).await;
+    send(&node, ToLeader::TerminationNotice(None)).await;
     leader
         .wait_for("nodes/", 1, |n| notice_of(n).is_none())
         .await;
@@ -344,7 +344,7 @@ fn a_small_or_empty_assignment_is_one_assign_frame() {
 fn deleted_config_maps_count_towards_the_frame_size() {
     // Each name has the maximum length of 253 characters.
     let deleted_map = |n| WireMap {
-        read: ReadTarget::ConfigMap(ObjectKey::new("default", format!("{n:0253}"))),
+        target: ReadTarget::ConfigMap(ObjectKey::new("default", format!("{n:0253}"))),
         object: None,
     };
     let maps = (0..20_000).map(deleted_map).collect();
@@ -370,7 +370,7 @@ async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
     receive(&mut node).await;
     let large = Bytes::from(vec![0; PART_BYTES / 2 + 1]);
     let map = |n: usize| WireMap {
-        read: ReadTarget::ConfigMap(ObjectKey::new("default", n.to_string())),
+        target: ReadTarget::ConfigMap(ObjectKey::new("default", n.to_string())),
         object: Some(large.clone()),
     };
     session.do_send(Assign {
@@ -383,9 +383,9 @@ async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
     let (mut maps, mut polls) = (0, 0);
     loop {
         match node.inbox.next().await {
-            Some(Ok(FromDialler::Link(ToNode::Maps(part)))) => maps += part.len(),
-            Some(Ok(FromDialler::Link(ToNode::Poll))) => polls += 1,
-            Some(Ok(FromDialler::Link(ToNode::Assign { upsert, .. }))) => {
+            Some(Ok(FromDialler::Session(ToNode::Maps(part)))) => maps += part.len(),
+            Some(Ok(FromDialler::Session(ToNode::Poll))) => polls += 1,
+            Some(Ok(FromDialler::Session(ToNode::Assign { upsert, .. }))) => {
                 assert_eq!(upsert, [pod(1, 1)]);
                 break;
             }

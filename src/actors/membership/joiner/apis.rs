@@ -30,7 +30,11 @@ impl Handler<FindApis> for Joiner {
 
     fn handle(&mut self, _: FindApis, _: &mut Self::Context) -> Self::Result {
         let lookup = self.find_node_that_knows_replicas();
-        Box::pin(async move { lookup.await.map_or_else(Vec::new, |identity| identity.apis) })
+        Box::pin(async move {
+            lookup
+                .await
+                .map_or_else(Vec::new, |identity| identity.api_addresses)
+        })
     }
 }
 
@@ -42,7 +46,7 @@ impl Handler<FindReplicas> for Joiner {
         Box::pin(async move {
             lookup
                 .await
-                .map_or_else(Vec::new, |identity| identity.replicas)
+                .map_or_else(Vec::new, |identity| identity.peer_addresses)
         })
     }
 }
@@ -67,8 +71,8 @@ impl Joiner {
                 let Some(mut identity) = answer else { continue };
                 // Skip this node's own API address. By default, all machines report the same API address, and a
                 // request to that address would reach this node again.
-                identity.apis.retain(|api| *api != own_api);
-                if identity.id != own_id && !identity.apis.is_empty() {
+                identity.api_addresses.retain(|api| *api != own_api);
+                if identity.id != own_id && !identity.api_addresses.is_empty() {
                     return Some(identity);
                 }
                 if let Some(leader) = identity.leader

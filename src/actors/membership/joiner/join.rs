@@ -47,17 +47,17 @@ impl Joiner {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
             ..self.config.contact.clone()
         };
-        // `again` says that this process was admitted before. If the seed is in another epoch, ask as a new process
+        // `is_rejoin` says that this process was admitted before. If the seed is in another epoch, ask as a new process
         // instead. That epoch may have started from a state in which this process was not admitted yet, so an earlier
         // process may still have the node's name there.
-        let again = self.is_admitted && seed_cluster == self.cluster();
+        let is_rejoin = self.is_admitted && seed_cluster == self.cluster();
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
         let joining = async move {
             let deadline = Instant::now() + Duration::from_millis(ADMIT_TIMEOUT_MS);
             let call = Call::Join {
                 id,
                 contact,
-                again,
+                is_rejoin,
                 forward: true,
             };
             let result = match rpc_client

@@ -204,7 +204,7 @@ impl RestorePlanner {
         Claim {
             cluster,
             epoch,
-            purpose: Purpose::Formation,
+            purpose: Purpose::Bootstrap,
             claimant: config.id,
             node: contact.name.clone(),
             address: contact.address.clone(),

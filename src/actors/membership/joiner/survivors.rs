@@ -38,7 +38,7 @@ pub(super) async fn find_survivor(
             call: Call::GetRecoveryReport,
             deadline: Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS),
         };
-        let Ok(Ok(Answer::Testified(report))) = rpc_client.send(request).await else {
+        let Ok(Ok(Answer::RecoveryReport(report))) = rpc_client.send(request).await else {
             return None;
         };
         let summary = report.summary?;

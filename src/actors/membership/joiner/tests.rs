@@ -45,7 +45,7 @@ fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Ide
     let identity = |&(seed, id, cluster_id, has_leader): &(u16, u64, Option<u64>, bool)| {
         let contact = contact(seed);
         let leader = has_leader.then(|| "somewhere".to_owned());
-        let (id, cluster, apis) = (PeerId(id), cluster_id.map(cluster), Vec::new());
+        let (id, cluster, api_addresses) = (PeerId(id), cluster_id.map(cluster), Vec::new());
         (
             contact.address.clone(),
             Identity {
@@ -53,11 +53,11 @@ fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Ide
                 contact,
                 cluster,
                 leader,
-                apis,
-                replicas: Vec::new(),
+                api_addresses,
+                peer_addresses: Vec::new(),
                 members: Vec::new(),
-                called: false,
-                bootstraps: false,
+                contacted_by_leader: false,
+                is_bootstrapping: false,
             },
         )
     };
@@ -118,14 +118,14 @@ async fn find_apis_never_returns_the_nodes_own_address() {
             (2, 2, Some(OUR_CLUSTER), true),
             (3, 3, Some(OUR_CLUSTER), true),
         ]);
-        for (seed_identity, apis) in identities
+        for (seed_identity, api_addresses) in identities
             .into_values()
             .zip([apis_of_seed_2, apis_of_seed_3])
         {
             serve_identity(
                 &net,
                 Identity {
-                    apis,
+                    api_addresses,
                     ..seed_identity
                 },
             );
@@ -139,9 +139,9 @@ async fn find_apis_never_returns_the_nodes_own_address() {
 async fn the_leader_provides_the_api_addresses() {
     let leader = || {
         let identities = answers(&[(5, 5, Some(OUR_CLUSTER), true)]);
-        let apis = vec!["c".to_owned()];
+        let api_addresses = vec!["c".to_owned()];
         identities.into_values().map(move |seed_identity| Identity {
-            apis: apis.clone(),
+            api_addresses: api_addresses.clone(),
             ..seed_identity
         })
     };
@@ -225,21 +225,27 @@ async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
     bootstrapper.new_cluster = Some(attempt());
     let bootstrapper = bootstrapper.start();
     let (_, configuration) = attempt();
-    let form = |id| Form {
+    let bootstrap = |id| Bootstrap {
         cluster: cluster(id),
         configuration: configuration.clone(),
     };
     assert!(
         bootstrapper
-            .send(form(OTHER_CLUSTER))
+            .send(bootstrap(OTHER_CLUSTER))
             .await
             .unwrap()
             .is_err()
     );
-    assert!(bootstrapper.send(form(OUR_CLUSTER)).await.unwrap().is_ok());
     assert!(
         bootstrapper
-            .send(form(OTHER_CLUSTER))
+            .send(bootstrap(OUR_CLUSTER))
+            .await
+            .unwrap()
+            .is_ok()
+    );
+    assert!(
+        bootstrapper
+            .send(bootstrap(OTHER_CLUSTER))
             .await
             .unwrap()
             .is_err()
@@ -280,7 +286,10 @@ async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
     tokio::time::pause();
     let no_cluster = |seed: u16| (seed, u64::from(seed), None, false);
     let mut identities = answers(&[no_cluster(1), no_cluster(2), no_cluster(3)]);
-    identities.get_mut(&contact(3).address).unwrap().bootstraps = true;
+    identities
+        .get_mut(&contact(3).address)
+        .unwrap()
+        .is_bootstrapping = true;
     let mut joiner = joiner(1);
     assert_eq!(joiner.next_action(&identities), Action::Wait);
     joiner.config.init = true;
@@ -309,15 +318,24 @@ async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
         Action::Yield,
         "an outdated attempt should be abandoned"
     );
-    identities.get_mut(&contact(3).address).unwrap().bootstraps = false;
-    identities.get_mut(&contact(1).address).unwrap().bootstraps = true;
+    identities
+        .get_mut(&contact(3).address)
+        .unwrap()
+        .is_bootstrapping = false;
+    identities
+        .get_mut(&contact(1).address)
+        .unwrap()
+        .is_bootstrapping = true;
     assert_eq!(
         joiner.next_action(&identities),
         Action::RestartBootstrap,
         "a node should not yield to itself"
     );
     let state = joiner.start().send(GetJoinState).await.unwrap();
-    assert!(state.bootstraps, "the node should report its bootstrap");
+    assert!(
+        state.is_bootstrapping,
+        "the node should report its bootstrap"
+    );
 }
 
 /// The old cluster's leader has reached seed 2 in time, but has not reached seed 1, which bootstraps.
@@ -326,7 +344,10 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::pause();
     let no_cluster = |seed: u16| (seed, u64::from(seed), None, false);
     let mut identities = answers(&[no_cluster(1), no_cluster(2), no_cluster(3)]);
-    identities.get_mut(&contact(2).address).unwrap().called = true;
+    identities
+        .get_mut(&contact(2).address)
+        .unwrap()
+        .contacted_by_leader = true;
     let mut bootstrapper = joiner(1);
     assert_eq!(bootstrapper.next_action(&identities), Action::Wait);
     bootstrapper.new_cluster = Some(attempt());
@@ -339,21 +360,21 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     let seed_2 = joiner(2).start();
     let leader = contact(4).address;
     seed_2.send(FoundByLeader { leader }).await.unwrap();
-    let form = || {
+    let bootstrap = || {
         let (cluster, configuration) = attempt();
-        Form {
+        Bootstrap {
             cluster,
             configuration,
         }
     };
-    assert!(seed_2.send(GetJoinState).await.unwrap().called);
-    assert!(seed_2.send(form()).await.unwrap().is_err());
+    assert!(seed_2.send(GetJoinState).await.unwrap().contacted_by_leader);
+    assert!(seed_2.send(bootstrap()).await.unwrap().is_err());
     tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
     assert!(
-        !seed_2.send(GetJoinState).await.unwrap().called,
+        !seed_2.send(GetJoinState).await.unwrap().contacted_by_leader,
         "the leader's contact should have expired"
     );
-    assert!(seed_2.send(form()).await.unwrap().is_ok());
+    assert!(seed_2.send(bootstrap()).await.unwrap().is_ok());
 }
 
 /// Seed 3 accepts the new cluster, while a leader contacts seed 2. Seeds 1 and 3 are a majority, but they must not
@@ -372,12 +393,12 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
         vetoed,
     };
     bootstrapper.send(outcome(true)).await.unwrap();
-    let form = Form {
+    let bootstrap = Bootstrap {
         cluster,
         configuration: configuration.clone(),
     };
-    let refused = bootstrapper.send(form).await.unwrap();
-    assert!(matches!(refused, Err(FormRefused::ClusterExists(_))));
+    let refused = bootstrapper.send(bootstrap).await.unwrap();
+    assert!(matches!(refused, Err(BootstrapRefused::ClusterExists(_))));
     assert_eq!(*current_cluster.borrow(), None);
     bootstrapper.send(outcome(false)).await.unwrap();
     assert_eq!(*current_cluster.borrow(), Some(cluster));

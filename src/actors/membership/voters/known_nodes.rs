@@ -96,7 +96,7 @@ mod tests {
             boot_id: String::new(),
             may_vote: true,
             labels: BTreeMap::new(),
-            takes_commits: true,
+            supports_commit: true,
             supports_idle: true,
             state_quota: 0,
             pod_cidr: None,

@@ -23,7 +23,7 @@ pub struct Propose {
     /// Set if the same transactions were sent to an earlier leader, which may have committed them. The value is the
     /// revision of the state on which they were planned. Known outcomes are returned, and only the transactions that
     /// were not executed are proposed.
-    pub asked_before: Option<Revision>,
+    pub retry_planned_at: Option<Revision>,
     /// The transactions. Each succeeds or fails independently. A transaction with an id is executed at most once, even if
     /// it is retried.
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
@@ -40,7 +40,7 @@ impl Handler<Propose> for RaftPeer {
         let is_expected_term = propose.term.is_none_or(|term| term == member.raft.term());
         // Only a leader that has applied an entry of its own term knows the outcome of all earlier proposals.
         let has_complete_state = member.leading_term == Some(member.raft.term());
-        if !is_expected_term || (propose.asked_before.is_some() && !has_complete_state) {
+        if !is_expected_term || (propose.retry_planned_at.is_some() && !has_complete_state) {
             let refused = Rejected::NotLeader {
                 leader: member.raft.leader(),
             };
@@ -53,7 +53,7 @@ impl Handler<Propose> for RaftPeer {
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
-            let earlier_attempt = id.zip(propose.asked_before);
+            let earlier_attempt = id.zip(propose.retry_planned_at);
             let known_result = earlier_attempt.map(|(id, since)| member.store.recall(id, since));
             if let Some(known_result) = known_result.and_then(result_of_earlier_attempt) {
                 // The caller may have given up.

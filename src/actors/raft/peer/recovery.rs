@@ -156,7 +156,7 @@ impl RaftPeer {
             return Some(PromiseRefused::NotMember);
         };
         if own.epoch >= request.promise.epoch {
-            return Some(PromiseRefused::Begun(own.epoch));
+            return Some(PromiseRefused::AlreadyBegun(own.epoch));
         }
         if let Some(promise) = self.promise
             && promise != request.promise
@@ -168,7 +168,7 @@ impl RaftPeer {
             .member
             .as_ref()
             .and_then(|member| member.raft.status(self.clock.now()).leader);
-        leader.map(|_| PromiseRefused::LeaderLives)
+        leader.map(|_| PromiseRefused::LeaderAlive)
     }
 }
 

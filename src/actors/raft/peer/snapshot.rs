@@ -122,7 +122,7 @@ mod tests {
             let proposal = Propose {
                 time_ms: 0,
                 term: None,
-                asked_before: None,
+                retry_planned_at: None,
                 transactions: vec![(None, put(number))],
             };
             let outcomes = peer.send(proposal).await.unwrap();

@@ -8,7 +8,7 @@ use actix::prelude::*;
 
 use super::NodeAgent;
 use super::tokens::ask_leader;
-use crate::actors::protocol::node_messages::{PodNote, PodNotes};
+use crate::actors::protocol::node_messages::{PodEvent, WritePodEvents};
 use crate::actors::protocol::wire::{Answer, Call};
 use crate::actors::protocol::workers::{PodCertificateCall, PodName};
 use crate::agent::{Desired, Input, Uid};
@@ -90,9 +90,9 @@ impl Handler<CertificateAnswered> for NodeAgent {
         if !has_changed {
             return;
         }
-        if let (Some(reason), Some(notes)) = (renewal.refusal(), &self.notes) {
+        if let (Some(reason), Some(events)) = (renewal.refusal(), &self.events) {
             let (key, signer) = (pod.data_key.key(), &renewal.source().signer_name);
-            notes.do_send(PodNotes(vec![PodNote {
+            events.do_send(WritePodEvents(vec![PodEvent {
                 namespace: key.namespace.clone(),
                 name: key.name.clone(),
                 uid: answer.uid,

@@ -42,17 +42,19 @@ pub(super) fn total_bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
 /// Decodes all objects and pods of an assignment.
 pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> DecodedAssignment {
     let mut decoded = DecodedAssignment::default();
-    for WireMap { read, object } in maps {
-        let data = object.map(|json| decode_data(&read, &json)).transpose();
+    for WireMap { target, object } in maps {
+        let data = object.map(|json| decode_data(&target, &json)).transpose();
         let data = data.unwrap_or_else(|error| {
-            error!(object = ?read, %error, "cannot decode a ConfigMap or Secret; pods do not see it");
+            error!(object = ?target, %error, "cannot decode a ConfigMap or Secret; pods do not see it");
             None
         });
-        decoded.maps.push((read, data.map(Arc::new)));
+        decoded.maps.push((target, data.map(Arc::new)));
     }
     for assignment in pods {
         match serde_json::from_slice(&assignment.pod) {
-            Ok(pod) => decoded.pods.push(DesiredPod::new(pod, assignment.fresh)),
+            Ok(pod) => decoded
+                .pods
+                .push(DesiredPod::new(pod, assignment.never_ran)),
             // Skip only this pod, so that the node stays Ready. If the node failed instead, all its pods would be
             // evicted, and the unreadable pod would then make the next node fail too.
             Err(error) => {
@@ -64,13 +66,13 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     decoded
 }
 
-fn decode_data(read: &ReadTarget, json: &Bytes) -> Result<Data, serde_json::Error> {
+fn decode_data(target: &ReadTarget, json: &Bytes) -> Result<Data, serde_json::Error> {
     fn decode<T: DeserializeOwned + Into<Data>>(json: &Bytes) -> Result<Data, serde_json::Error> {
         serde_json::from_slice::<T>(json).map(Into::into)
     }
-    match read {
+    match target {
         ReadTarget::ConfigMap(_) => decode::<ConfigMap>(json),
-        ReadTarget::Secret(_) | ReadTarget::Tokens(_) => decode::<Secret>(json),
+        ReadTarget::Secret(_) | ReadTarget::NodeGenerated(_) => decode::<Secret>(json),
         ReadTarget::Claim(_) => decode::<PersistentVolume>(json),
     }
 }

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use actix::prelude::*;
 
 use super::NodeAgent;
-use crate::actors::protocol::node_messages::PodNote;
+use crate::actors::protocol::node_messages::PodEvent;
 use crate::actors::worker::checks::check;
-use crate::agent::{Check, Input, Note, PlannedProbe, Verdict};
+use crate::agent::{Check, EventContent, Input, PlannedProbe, Verdict};
 
 /// The maximum number of concurrent probe commands. Each command takes a few milliseconds of CPU. If a hundred commands
 /// started together, they would all time out, and healthy containers would be restarted.
@@ -57,13 +57,13 @@ impl Handler<ProbeEnded> for NodeAgent {
     }
 }
 
-pub(super) fn encode_note(note: Note) -> PodNote {
-    PodNote {
-        namespace: note.pod.namespace,
-        name: note.pod.name,
-        uid: note.pod.uid,
-        is_warning: note.is_warning,
-        reason: note.reason.to_owned(),
-        message: note.message,
+pub(super) fn encode_event(event: EventContent) -> PodEvent {
+    PodEvent {
+        namespace: event.pod.namespace,
+        name: event.pod.name,
+        uid: event.pod.uid,
+        is_warning: event.is_warning,
+        reason: event.reason.to_owned(),
+        message: event.message,
     }
 }

@@ -54,8 +54,8 @@ fn pod(uid: &str, image: serde_json::Value) -> WireAssignment {
     WireAssignment {
         uid: uid.into(),
         pod: pod.to_string().into(),
-        fresh: false,
-        seal: bytes::Bytes::new(),
+        never_ran: false,
+        signature: bytes::Bytes::new(),
     }
 }
 

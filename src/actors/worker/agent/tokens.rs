@@ -166,7 +166,7 @@ impl Tokens {
                 .filter(|existing| existing.wanted_tokens == tokens && existing.reads == reads);
             let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
             let mut pod = existing.unwrap_or_else(|| PodData {
-                data_key: ReadTarget::Tokens(ObjectKey::new(
+                data_key: ReadTarget::NodeGenerated(ObjectKey::new(
                     or_empty(&meta.namespace),
                     or_empty(&meta.name),
                 )),
@@ -401,7 +401,7 @@ impl NodeAgent {
         }
         let fingerprint = issuer.signer.fingerprint();
         for (uid, pod) in &mut self.tokens.pods {
-            let ReadTarget::Tokens(key) = &pod.data_key else {
+            let ReadTarget::NodeGenerated(key) = &pod.data_key else {
                 continue;
             };
             if pod.wanted_tokens.is_none()
@@ -483,7 +483,7 @@ mod tests {
     #[test]
     fn tokens_are_due_when_the_secret_is_replaced() {
         let pod = PodData {
-            data_key: ReadTarget::Tokens(ObjectKey::new("a".to_owned(), "b".to_owned())),
+            data_key: ReadTarget::NodeGenerated(ObjectKey::new("a".to_owned(), "b".to_owned())),
             wanted_tokens: None,
             signed_tokens: BTreeMap::new(),
             renew_at: i64::MAX,

@@ -5,12 +5,12 @@ use actix::prelude::*;
 
 use super::{LeaderSession, ReceivedFromLeader, SessionId};
 use crate::actors::protocol::node_messages::{
-    AssignPods, AssignRefused, PodNote, PodNotes, PodReport,
+    AssignPods, AssignRefused, PodEvent, PodReport, WritePodEvents,
 };
 use crate::actors::protocol::wire::ToLeader;
 
-/// The maximum number of notes (pod Events) in one message. The limit is only reached if many pods fail at once.
-const NOTES_MAX: usize = 256;
+/// The maximum number of pod Events in one message. The limit is only reached if many pods fail at once.
+const POD_EVENTS_MAX: usize = 256;
 /// The maximum number of leader messages that are queued while the agent decodes an assignment. The limit is twice the
 /// number of messages in the largest assignment.
 const QUEUED_MESSAGES_MAX: usize = 4_096;
@@ -71,11 +71,11 @@ impl LeaderSession {
     }
 
     /// Sends Events about pods to the leader. If there is no leader, the Events are dropped.
-    fn on_notes(&mut self, mut notes: Vec<PodNote>) {
+    fn on_pod_events(&mut self, mut events: Vec<PodEvent>) {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.has_full_set) {
-            notes.truncate(NOTES_MAX);
-            self.send(ToLeader::Notes(notes));
+            events.truncate(POD_EVENTS_MAX);
+            self.send(ToLeader::PodEvents(events));
         }
     }
 
@@ -94,11 +94,11 @@ impl LeaderSession {
     }
 }
 
-impl Handler<PodNotes> for LeaderSession {
+impl Handler<WritePodEvents> for LeaderSession {
     type Result = ();
 
-    fn handle(&mut self, PodNotes(notes): PodNotes, _: &mut Self::Context) {
-        self.on_notes(notes);
+    fn handle(&mut self, WritePodEvents(events): WritePodEvents, _: &mut Self::Context) {
+        self.on_pod_events(events);
     }
 }
 

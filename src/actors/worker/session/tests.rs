@@ -16,7 +16,7 @@ use crate::agent::NodeInfo;
 use crate::env::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
-use crate::env::workers::WorkerThreads;
+use crate::env::worker_threads::WorkerThreads;
 use crate::resource::ObjectKey;
 use crate::resource::cache::reads::ReadTarget;
 
@@ -168,8 +168,8 @@ fn assignment(uid: &str) -> WireAssignment {
     WireAssignment {
         uid: uid.into(),
         pod: format!("pod {uid}").into(),
-        fresh: false,
-        seal: bytes::Bytes::new(),
+        never_ran: false,
+        signature: bytes::Bytes::new(),
     }
 }
 
@@ -183,7 +183,7 @@ async fn open_and_read_held(
     let mut held = Vec::new();
     loop {
         match from_node.recv().await {
-            Some(ToLeader::Holds(pods)) => held.extend(pods),
+            Some(ToLeader::HeldPods(pods)) => held.extend(pods),
             Some(ToLeader::Opened(_)) => return (session_id, held),
             other => panic!("{other:?}"),
         }
@@ -224,7 +224,7 @@ async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
         let sent_reports: Vec<PodReport> = loop {
             match from_node.recv().await {
                 Some(ToLeader::Reports(reports)) => break reports,
-                Some(ToLeader::Opened(_) | ToLeader::Holds(_)) => {}
+                Some(ToLeader::Opened(_) | ToLeader::HeldPods(_)) => {}
                 other => panic!("{other:?}"),
             }
         };
@@ -255,7 +255,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
             uid: "a".into(),
             pod: "pod a".into(),
             status: "status of a".into(),
-            seal: bytes::Bytes::new(),
+            signature: bytes::Bytes::new(),
         };
         assert_eq!(
             held,
@@ -323,7 +323,7 @@ async fn an_assignment_with_too_many_pods_ends_the_session() {
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     for _ in 0..=PODS_MAX / 1_000 {
-        let message = ToNode::Part(vec![assignment("a"); 1_000]);
+        let message = ToNode::AssignPart(vec![assignment("a"); 1_000]);
         session
             .send(ReceivedFromLeader {
                 session_id,
@@ -386,7 +386,7 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     for term in 1..=2 {
         let (_, mut from_node) = open(&session, 1, term, OWN_ID).await;
         match from_node.recv().await {
-            Some(ToLeader::Evicting(Some(millis))) => {
+            Some(ToLeader::TerminationNotice(Some(millis))) => {
                 assert!(millis.abs_diff(20_000) < 100, "{millis}");
             }
             other => panic!("{other:?}"),
@@ -395,18 +395,18 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     let (_, mut from_node) = open(&session, 1, 3, OWN_ID).await;
     assert!(matches!(
         from_node.recv().await,
-        Some(ToLeader::Evicting(Some(_)))
+        Some(ToLeader::TerminationNotice(Some(_)))
     ));
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     session.send(TerminationNotice(None)).await.unwrap();
     assert!(matches!(
         from_node.recv().await,
-        Some(ToLeader::Evicting(None))
+        Some(ToLeader::TerminationNotice(None))
     ));
     let (_, mut from_node) = open(&session, 1, 4, OWN_ID).await;
     assert!(matches!(
         from_node.recv().await,
-        Some(ToLeader::Evicting(None))
+        Some(ToLeader::TerminationNotice(None))
     ));
 }
 
@@ -509,7 +509,7 @@ async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decod
     let data: Vec<String> = (0..100_000).map(|n| format!(r#""{n}":"""#)).collect();
     let object = format!(r#"{{"data":{{{}}}}}"#, data.join(","));
     deliver(ToNode::Maps(vec![WireMap {
-        read: ReadTarget::ConfigMap(ObjectKey::new("default", "large")),
+        target: ReadTarget::ConfigMap(ObjectKey::new("default", "large")),
         object: Some(object.into()),
     }]))
     .await;

@@ -1,5 +1,4 @@
-//! Tests the effect of LimitRanges, ResourceQuotas and PodSecurity levels on writes. Some tests, such as
-//! `limitrange_defaults`, are named after the row of `tests/conformance.tsv` that they cover.
+//! Tests the effect of LimitRanges, ResourceQuotas and PodSecurity levels on writes.
 
 use super::*;
 
@@ -31,9 +30,9 @@ fn forbidden_message(cluster: &mut Cluster, plural: &str, object: Value) -> Stri
     status.message
 }
 
-/// A LimitRange gives containers default resources, and refuses containers outside its minimum and maximum.
+/// Conformance: `limitrange-defaults`.
 #[test]
-fn limitrange_defaults() {
+fn a_limit_range_sets_default_resources_and_enforces_its_bounds() {
     let mut cluster = Cluster::new();
     let item = json!({"type": "Container", "min": {"cpu": "50m"}, "max": {"cpu": "500m"},
         "default": {"cpu": "300m"}, "defaultRequest": {"cpu": "100m"}});
@@ -160,8 +159,10 @@ fn a_quota_counts_the_objects_of_each_kind() {
 }
 
 /// A quota with a scope counts only the pods in that scope. Here each of the four scopes matches one of two pods.
+///
+/// Conformance: `quota-scope-besteffort`, `quota-scope-terminating`.
 #[test]
-fn quota_scope_besteffort_and_quota_scope_terminating() {
+fn a_quota_with_a_scope_counts_only_the_pods_in_that_scope() {
     let mut cluster = Cluster::new();
     for scope in [
         "BestEffort",

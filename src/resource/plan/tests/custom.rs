@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Cluster, body, merge, post};
 use crate::resource::custom;
-use crate::resource::outside::Answers;
+use crate::resource::external_calls::Answers;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
 use crate::resource::request::{Request, ResourceName, Status};
 
@@ -177,8 +177,8 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     let mut remove_finalizers = merge("customresourcedefinitions", "things.example.com", patch);
     assert_eq!(cluster.send(&remove_finalizers).unwrap_err().code, 422);
     remove_finalizers.user = "system:kagero:controllers".to_owned();
-    // With `heard` (the webhook responses so far) set, admission also runs for Kagero's own writes.
-    remove_finalizers.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
+    // With `webhook_answers` (the webhook responses so far) set, admission also runs for Kagero's own writes.
+    remove_finalizers.options.webhook_answers = Some(Arc::new(Answers::new(cluster.now, 1)));
     assert_eq!(cluster.send(&remove_finalizers).unwrap().code, 200);
 }
 

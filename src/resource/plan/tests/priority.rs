@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::{Cluster, body, merge, pod, post, put};
 
-/// The description of a PriorityClass can be updated and patched, but its value cannot change.
+/// Conformance: `priorityclass-api`.
 #[test]
-fn priorityclass_api() {
+fn the_description_of_a_priority_class_can_change_but_not_its_value() {
     let mut cluster = Cluster::new();
     let class = json!({"metadata": {"name": "high"}, "value": 1_000});
     let mut class = cluster.create("priorityclasses", class);

@@ -1,5 +1,5 @@
-//! Tests the API operations on each kind of workload. Each test is named after the Kubernetes conformance test that it
-//! mirrors. Tests about a workload's pods are in `control`.
+//! Tests the API operations on each kind of workload. The tests in the table are named after the Kubernetes conformance
+//! tests that they mirror. Tests about a workload's pods are in `control`.
 
 use super::*;
 
@@ -133,9 +133,9 @@ conformance! {
     deployment_status: check_status("deployments");
 }
 
-/// A PodDisruptionBudget can be created, updated, patched and deleted.
+/// Conformance: `pdb-crud`.
 #[test]
-fn pdb_crud() {
+fn a_disruption_budget_can_be_created_updated_patched_and_deleted() {
     let mut cluster = Cluster::new();
     let plural = "poddisruptionbudgets";
     let mut created = cluster.create(plural, object(plural, "x"));

@@ -68,7 +68,10 @@ async fn a_peer_promises_each_epoch_to_one_winner_and_refuses_earlier_epochs() {
         epoch: 2,
         winner: OTHER,
     };
-    assert_eq!(promise(&peer, 0, OWN).await, Err(PromiseRefused::Begun(0)));
+    assert_eq!(
+        promise(&peer, 0, OWN).await,
+        Err(PromiseRefused::AlreadyBegun(0))
+    );
     let position = promise(&peer, 2, OTHER).await.unwrap();
     assert_eq!(
         promise(&peer, 2, OTHER).await,
@@ -219,18 +222,21 @@ async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
         refused,
         "the epoch has already begun"
     );
-    assert_eq!(promise(&peer, 3, OWN).await, Err(PromiseRefused::Begun(3)));
+    assert_eq!(
+        promise(&peer, 3, OWN).await,
+        Err(PromiseRefused::AlreadyBegun(3))
+    );
     let summary = summary(&peer).await;
     assert!(summary.hears_leader && !summary.frozen);
     assert!(summary.term > 5, "the term is higher than every survivor's");
     assert_eq!(
         promise(&peer, 4, OTHER).await,
-        Err(PromiseRefused::LeaderLives)
+        Err(PromiseRefused::LeaderAlive)
     );
     let proposal = Propose {
         time_ms: 0,
         term: None,
-        asked_before: None,
+        retry_planned_at: None,
         transactions: vec![(None, crate::store::Transaction::default())],
     };
     assert!(peer.send(proposal).await.unwrap()[0].is_ok());

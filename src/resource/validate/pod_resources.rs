@@ -8,7 +8,7 @@ use super::container;
 use super::fields::items_with_paths;
 use crate::resource::admission::quota;
 use crate::resource::cache::pods::{AmountKind, is_pod_level};
-use crate::resource::defaults::shared::container_totals;
+use crate::resource::defaults::pod_resources::container_totals;
 use crate::resource::schema::quantity::Quantity;
 
 /// Validates the pod-level resources in the `PodSpec` at `path`.

@@ -202,5 +202,5 @@ fn find_write_answer(name: &str, mark: &str, applied_history: &AppliedHistory) -
 }
 
 #[cfg(test)]
-#[path = "second_opinion_tests.rs"]
+#[path = "order_search_tests.rs"]
 mod tests;

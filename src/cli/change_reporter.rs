@@ -139,7 +139,7 @@ mod tests {
             recovery: None,
             restore: None,
             snapshots: None,
-            room: None,
+            quota: None,
             members: (1..=3).map(member).collect(),
         }
     }

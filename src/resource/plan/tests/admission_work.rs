@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::resource::outside::Answers;
+use crate::resource::external_calls::Answers;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
 
 fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
@@ -183,7 +183,7 @@ fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
         let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "a".repeat(bytes)}});
         let mut request = post("secrets", secret);
         // No webhook has answered yet.
-        request.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
+        request.options.webhook_answers = Some(Arc::new(Answers::new(cluster.now, 1)));
         assert!(is_expensive(&cluster, &request));
         let mut inputs = PlanInputs {
             now: cluster.now,

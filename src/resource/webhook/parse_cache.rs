@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::store::View;
 
-/// The maximum number of cached objects of one kind. `plan/read_by_all.rs` refuses to create more objects of such a
+/// The maximum number of cached objects of one kind. `plan/kind_limits.rs` refuses to create more objects of such a
 /// kind. Even a cluster that runs all known operators has only about a hundred objects of each kind.
 pub const OBJECTS_MAX: usize = 1_000;
 

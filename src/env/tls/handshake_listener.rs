@@ -20,7 +20,7 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::first_byte::FirstByte;
 use super::recheck::Recheck;
-use crate::env::crowd::ConnectionLimiter;
+use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
 /// How long a handshake may take.
@@ -142,7 +142,7 @@ pub(super) async fn handshake_with_client(
         Some(presented) if presented.problem.is_none() => recheck.guard(TlsStream::Server(stream)),
         _ => Box::new(stream),
     };
-    Ok((stream, certificate, PeerRole::Stranger))
+    Ok((stream, certificate, PeerRole::Unauthenticated))
 }
 
 /// Answers a plain HTTP request with an error that tells the client to use TLS. The error is a Kubernetes `Status`, so
@@ -198,7 +198,7 @@ mod tests {
 
     async fn read_a_byte(mut stream: BoxStream) -> HandshakeResult {
         stream.read_u8().await?;
-        Ok((stream, None, PeerRole::Stranger))
+        Ok((stream, None, PeerRole::Unauthenticated))
     }
 
     #[tokio::test(start_paused = true)]

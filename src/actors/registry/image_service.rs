@@ -51,7 +51,10 @@ impl ImageService {
     /// Handles a request from another node or from this one.
     pub async fn answer(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
         match call {
-            ImageCall::Name(image) => self.store_name(image).await.map(ImageAnswer::Named),
+            ImageCall::Tag(image) => self
+                .store_name(image)
+                .await
+                .map(ImageAnswer::ManifestDigest),
             ImageCall::Resolve(name) => {
                 let image = self
                     .view()
@@ -60,12 +63,12 @@ impl ImageService {
                     .and_then(decode_image);
                 let image = image
                     .ok_or_else(|| not_found(format!("{name} was not pushed to this cluster")))?;
-                Ok(ImageAnswer::Named(image.digest))
+                Ok(ImageAnswer::ManifestDigest(image.digest))
             }
             ImageCall::Locate(digest) => Ok(ImageAnswer::Holders(
                 self.holders(&self.view().await?, &digest)?,
             )),
-            ImageCall::Read(digest, offset) => {
+            ImageCall::ReadBlob(digest, offset) => {
                 let blobs = self.blobs.as_ref();
                 let blobs = blobs
                     .ok_or_else(|| not_found("this node has no --registry-port".to_owned()))?;
@@ -73,7 +76,7 @@ impl ImageService {
                     blobs.read(&digest, offset, BLOB_CHUNK_BYTES)
                 });
                 read.await
-                    .map(|(size, chunk)| ImageAnswer::Piece(size, chunk.into()))
+                    .map(|(size, chunk)| ImageAnswer::Chunk(size, chunk.into()))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The script command `short`, which sets the machine's available resources and the pods' usage.
+//! The script command `measure-resource`, which sets the machine's available resources and the pods' usage.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,9 +8,9 @@ use super::{ScriptError, World};
 use crate::agent::{Input, Measurement, PodDiskUse, PodUsage, Resource, Supply, Usage};
 
 impl World {
-    /// Runs `short RESOURCE AVAILABLE CAPACITY USAGE`. `USAGE` is JSON: the bytes used, by pod UID and then by
-    /// container or volume name.
-    pub(super) fn measure(&mut self, words: &mut Words<'_>) -> Result<(), ScriptError> {
+    /// Runs `measure-resource RESOURCE AVAILABLE CAPACITY USAGE`. `USAGE` is JSON: the bytes used, by pod UID and then
+    /// by container or volume name.
+    pub(super) fn measure_resource(&mut self, words: &mut Words<'_>) -> Result<(), ScriptError> {
         let resource = match words.word()? {
             "memory" => Resource::Memory,
             "disk" => Resource::Disk,

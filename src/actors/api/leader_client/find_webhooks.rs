@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::LeaderClient;
 use crate::actors::protocol::messages::{Consistency, GetWebhookCalls};
-use crate::resource::outside::Question;
+use crate::resource::external_calls::Question;
 use crate::resource::plan::{questions, work_bytes};
 use crate::resource::{PlanInputs, Status};
 use crate::store::View;
