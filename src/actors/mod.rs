@@ -23,6 +23,7 @@ pub mod registry;
 pub mod replica;
 pub mod server;
 pub mod services;
+mod tasks;
 #[cfg(test)]
 mod test_leader;
 #[cfg(test)]

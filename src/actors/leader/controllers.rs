@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::slow_steps::SlowStepDetector;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use crate::actors::tasks::spawn_task;
 use crate::control::{
     Controller, EventFilter, EventTtl, OUTCOME_WRITES_MAX, WorkQueue, pod_events,
 };
@@ -204,7 +205,7 @@ impl ControllerHost {
                 mapped: mapped.unwrap_or_default(),
             });
         };
-        ctx.spawn(mapping.into_actor(self));
+        spawn_task(ctx, mapping);
     }
 
     /// Calls `step` until no change is pending or [`MAPPING_BUDGET`] has passed.
@@ -285,7 +286,7 @@ impl ControllerHost {
                 leftover_keys,
             });
         };
-        ctx.spawn(run.into_actor(self));
+        spawn_task(ctx, run);
     }
 
     /// Handles the result of reconciling a key. Returns `None` if there is nothing to submit.

@@ -23,6 +23,7 @@ use super::session::SILENCE_NOT_READY_MS;
 use super::slow_steps::SlowStepDetector;
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::protocol::messages::Submit;
+use crate::actors::tasks::spawn_task;
 use crate::control::EventFilter;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -243,7 +244,7 @@ impl Scheduler {
                 took,
             });
         };
-        ctx.spawn(run.into_actor(self));
+        spawn_task(ctx, run);
     }
 
     /// Returns the leader state, unless leadership has changed since the message with this `leadership` was sent.

@@ -17,6 +17,7 @@ use crate::actors::protocol::lease::LEASE_CHECK_INTERVAL_MS;
 use crate::actors::protocol::node_messages::{
     AssignPods, AssignRefused, PodReport, PodReports, WritePodEvents,
 };
+use crate::actors::tasks::spawn_task;
 use crate::agent::{
     Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_INTERVAL, NodeInfo, Operation,
     Outcome, Refusal, Report, Uid,
@@ -510,7 +511,7 @@ impl NodeAgent {
                 outcome,
             });
         };
-        ctx.spawn(work.into_actor(self));
+        spawn_task(ctx, work);
     }
 
     /// Lists the runtime's sandboxes and containers now, or once the listing in progress has ended.
@@ -546,7 +547,7 @@ impl NodeAgent {
                 result,
             });
         };
-        ctx.spawn(work.into_actor(self));
+        spawn_task(ctx, work);
     }
 }
 
