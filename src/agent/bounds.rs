@@ -47,6 +47,11 @@ pub const STEP_BYTES_MAX: usize = 2 << 20;
 /// takes as long as copying this many bytes.
 pub const STRING_WORK_BYTES: usize = 64;
 
+/// How many containers the agent checks and reports between two ticks, for inputs other than ticks. This takes about
+/// ten milliseconds. Each ended operation causes a check of its whole pod, so the work for one pod would otherwise grow
+/// with the square of its containers. If work remains, the agent requests another tick at once.
+pub const STEP_CONTAINERS_MAX: u64 = 1_024;
+
 /// The longest message of a container in a pod's status, in bytes. It equals the kubelet's limit for a termination
 /// message (`MaxContainerTerminationMessageLength`). A runtime's error may repeat a whole command line.
 pub const MESSAGE_BYTES_MAX: usize = 4_096;

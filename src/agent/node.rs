@@ -15,7 +15,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-use super::bounds::{CONTAINERS_PER_POD, NODE_CONTAINERS_MIN};
+use super::bounds::{CONTAINERS_PER_POD, NODE_CONTAINERS_MIN, STEP_CONTAINERS_MAX};
 use super::links::ServiceLinks;
 use super::machine_resources::Resource;
 use super::maps::Maps;
@@ -49,6 +49,8 @@ pub struct Agent {
     /// The number (ticket) that identifies the newest operation.
     last_ticket: u64,
     render_limiter: RenderLimiter,
+    /// How many containers were checked since the last tick.
+    containers_since_tick: u64,
     maps: Maps,
     pods: BTreeMap<Uid, PodState>,
     /// The newest lease for unique pods.
@@ -87,6 +89,7 @@ impl Agent {
             ended_operation_count: 0,
             last_ticket: 0,
             render_limiter: RenderLimiter::default(),
+            containers_since_tick: 0,
             maps: Maps::default(),
             pods: BTreeMap::new(),
             lease: None,
@@ -204,7 +207,8 @@ impl Agent {
     /// Takes an input and returns what to do. A refused [`Input::Desired`] (see [`Self::check`]) changes nothing.
     pub fn step(&mut self, input: Input, now: Duration, wall: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
-        self.render_limiter.begin_step(input == Input::Tick);
+        let is_tick = input == Input::Tick;
+        self.render_limiter.begin_step(is_tick);
         let affected_uid: Option<Uid> = match input {
             Input::Desired(desired) => {
                 self.on_desired(desired, now, wall);
@@ -251,18 +255,33 @@ impl Agent {
             }
             Input::Tick => None,
         };
-        match affected_uid {
-            Some(uid) => self.advance(&uid, now, wall, &mut actions),
-            None => {
-                for uid in self.pods.keys().cloned().collect::<Vec<_>>() {
-                    self.advance(&uid, now, wall, &mut actions);
-                }
-            }
+        self.advance_or_defer(affected_uid, is_tick, (now, wall), &mut actions);
+        actions
+    }
+
+    /// Advances one pod, or all pods if `affected_uid` is `None`. After [`STEP_CONTAINERS_MAX`] containers, leaves the
+    /// work to the next tick, which advances all pods.
+    fn advance_or_defer(
+        &mut self,
+        affected_uid: Option<Uid>,
+        is_tick: bool,
+        (now, wall): (Duration, Timestamp),
+        actions: &mut Vec<Action>,
+    ) {
+        if !is_tick && self.containers_since_tick >= STEP_CONTAINERS_MAX {
+            return actions.push(Action::StepAgain);
+        }
+        let all_uids = || self.pods.keys().cloned().collect();
+        for uid in affected_uid.map_or_else(all_uids, |uid| vec![uid]) {
+            self.containers_since_tick += self.pods.get(&uid).map_or(0, PodState::container_count);
+            self.advance(&uid, now, wall, actions);
+        }
+        if is_tick {
+            self.containers_since_tick = 0;
         }
         if self.render_limiter.has_deferred() {
             actions.push(Action::StepAgain);
         }
-        actions
     }
 
     fn on_desired(&mut self, desired: Desired, now: Duration, wall: Timestamp) {

@@ -220,6 +220,40 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
     assert_eq!(started, 2);
 }
 
+/// The image pulls of a pod with 256 containers end without a tick between them.
+#[test]
+fn many_outcomes_for_a_large_pod_are_handled_together_in_the_next_tick() {
+    const CONTAINERS: usize = 256;
+    let mut world = World::new();
+    let container = |n| json!({"name": format!("c{n}"), "image": "i:1"});
+    let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
+    let spec = json!({ "containers": containers }).to_string();
+    world.pods.insert("p".into(), object("p", &spec).unwrap());
+    world.feed(world.listing());
+    world.hanging_operation = Some("ensure-image".to_owned());
+    world.send_desired(true, &["p"], Vec::new());
+    world.feed(Input::Tick);
+    let mut actions = Vec::new();
+    for ticket in std::mem::take(&mut world.hanging_tickets) {
+        let image_id = "sha256:i".to_owned();
+        let performed = Input::Performed {
+            ticket,
+            uid: "p".to_owned(),
+            outcome: Outcome::ImageReady { image_id },
+        };
+        actions.extend(world.agent.step(performed, world.now, world.wall()));
+    }
+    let count_starts = |actions: &[Action]| {
+        let is_start = |action: &&Action| matches!(action, Action::Perform { .. });
+        actions.iter().filter(is_start).count()
+    };
+    let started_at_once = bounds::STEP_CONTAINERS_MAX as usize / CONTAINERS;
+    assert_eq!(count_starts(&actions), started_at_once);
+    assert_eq!(actions.last(), Some(&Action::StepAgain));
+    let actions = world.agent.step(Input::Tick, world.now, world.wall());
+    assert_eq!(count_starts(&actions), CONTAINERS - started_at_once);
+}
+
 /// Conformance: `pod-host-ip`, `generation-updates`.
 #[test]
 fn a_pods_status_has_the_host_ip_and_the_observed_generation() {
